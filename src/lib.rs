@@ -1,9 +1,11 @@
-//! The `ottla` command line. Each subcommand has its own module in `commands`, except `bench`.
+//! The `ottla` command line. Each subcommand has its own module in `commands`, except `bench` and
+//! `chaos`.
 //!
 //! ```text
 //!   tour         a self-checking demonstration on this machine
 //!   demo         a local cluster of child processes
 //!   dev          one temporary node for the tests of applications
+//!   chaos        runs a program under faults, and reports its mistakes
 //!   server       runs one broker
 //!   topic        create, list, describe, alter, delete, add-partitions, trim
 //!   produce      sends input lines as records, in order within each partition
@@ -42,6 +44,7 @@
 //! written for the first release compiling.
 
 mod bench;
+mod chaos;
 pub mod cli;
 mod commands;
 mod compat;
@@ -131,10 +134,12 @@ enum Command {
     /// Run a short demonstration: start three local nodes, write a book, kill a node half-way, and
     /// verify the data
     Tour,
-    /// Run a local cluster until Ctrl-C
+    /// Run a local cluster until Ctrl-C, and kill, pause, isolate and restart its nodes
     Demo(commands::demo::DemoArgs),
     /// Run one temporary node for integration tests
     Dev(Box<commands::dev::DevArgs>),
+    /// Test a program under faults: kill leaders, drop responses, and report what it got wrong
+    Chaos(Box<chaos::ChaosArgs>),
     /// Run one broker
     Server(Box<commands::server::ServerArgs>),
     /// Create, list, describe, alter and delete topics
@@ -271,6 +276,9 @@ impl Cli {
             return output.finish(result).into();
         }
         init_client_logging();
+        if let Command::Chaos(args) = command {
+            return Box::pin(chaos::main(&args, global.output())).await;
+        }
         let mut output = global.output();
         let is_search = matches!(command, Command::Search(_));
         let mut result = global.run(command, &mut output).await;
@@ -285,7 +293,7 @@ async fn run(command: Command, client: &Client, output: &mut Output) -> Result<E
     match command {
         Command::Tour => Box::pin(commands::tour::run(output)).await,
         Command::Demo(args) => commands::demo::run(args, client, output).await,
-        Command::Server(_) | Command::Dev(_) | Command::Context(_) => {
+        Command::Server(_) | Command::Dev(_) | Command::Chaos(_) | Command::Context(_) => {
             unreachable!("these commands need no client and were handled earlier")
         }
         Command::Topic(command) => or_interrupt(topic::run(command, client, output)).await,
@@ -379,10 +387,13 @@ impl GlobalArgs {
         if let Command::Doctor(args) = &mut command {
             args.is_cluster_optional = self.connection.is_default()?;
         }
+        if let Command::Demo(args) = &mut command {
+            args.servers.clone_from(&self.connection.server);
+        }
         let connection = if command.is_local() {
             ConnectionArgs::unused()
         } else {
-            self.connection.resolved()?
+            self.connection.resolved().await?
         };
         let client = connection.start(self.timeout, output)?;
         let result = Box::pin(run(command, &client, output)).await;

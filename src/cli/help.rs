@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 pub(crate) const WIDTH_MAX: usize = 100;
 /// The headings of the help, each with its commands.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Startup commands", &["tour", "demo", "dev", "server"]),
+    ("Startup commands", &["tour", "demo", "dev", "chaos", "server"]),
     (
         "Data commands",
         &["topic", "produce", "consume", "search", "group", "queue", "transaction", "schema"],

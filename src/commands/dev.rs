@@ -98,9 +98,9 @@ pub(crate) struct DevArgs {
 
 /// A topic that is created at startup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct InitialTopic {
-    name: TopicName,
-    partitions: Option<u32>,
+pub(crate) struct InitialTopic {
+    pub(crate) name: TopicName,
+    pub(crate) partitions: Option<u32>,
 }
 
 /// The line that reports that the node is ready.
@@ -319,7 +319,8 @@ fn announce(cluster: &Cluster, data: &Path, output: &mut Output) -> Result<(), F
 }
 
 /// Parses `NAME` or `NAME:PARTITIONS`.
-fn parse_topic(text: &str) -> Result<InitialTopic, String> {
+/// Parses `NAME[:PARTITIONS]`.
+pub(crate) fn parse_topic(text: &str) -> Result<InitialTopic, String> {
     let (name, partitions) = match text.split_once(':') {
         Some((name, partitions)) => (name, Some(parse_partitions(partitions)?)),
         None => (text, None),

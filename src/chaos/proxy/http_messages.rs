@@ -1,0 +1,308 @@
+//! Translates the requests and responses of the native API and REST Proxy v2 into operations.
+
+use super::batches;
+use super::http_records::{self, BATCHES, Encoding, NDJSON, RAW_VALUE, Target, header, media_type};
+use crate::chaos::history::{
+    Effect, Name, Operation, OperationKind, Outcome, Position, Reader, Refusal, hash,
+};
+use bytes::Bytes;
+use hyper::http::request::Parts;
+use hyper::{HeaderMap, Method, StatusCode};
+use percent_encoding::percent_decode_str;
+use serde::Deserialize;
+
+/// The code by which REST Proxy v2 marks the error of a record as retriable.
+const V2_RETRIABLE: u32 = 50003;
+const UNDECODED: Effect = Effect::Undecoded("HTTP bodies that the test could not decode");
+
+/// The routes that matter for the verdict.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Route {
+    Produce(Target),
+    ProduceV2(Target),
+    Transaction,
+    Read(Reader, Target),
+    /// A commit whose body may have the next offsets to read.
+    CommitOffsets(Name),
+    /// A commit that is judged only by the final state.
+    Commit(Reader),
+    Other(Option<Effect>),
+}
+
+/// A record of a read, an offset of a commit, the result of a write, or an error.
+#[derive(Default, Deserialize)]
+struct Entry {
+    topic: Option<Name>,
+    partition: Option<u32>,
+    offset: Option<u64>,
+    /// The number of records, in the result for a whole batch.
+    records: Option<u64>,
+    error_code: Option<u32>,
+    #[serde(alias = "error")]
+    message: Option<String>,
+    retriable: Option<bool>,
+}
+
+#[derive(Deserialize)]
+struct Offsets {
+    group: Option<Name>,
+    offsets: Vec<Entry>,
+}
+
+#[derive(Deserialize)]
+struct Page {
+    records: Vec<Entry>,
+}
+
+impl Route {
+    pub(super) fn of(method: &Method, path: &str) -> Self {
+        let segments = path.trim_matches('/').split('/');
+        let segments: Vec<_> =
+            segments.map(|it| percent_decode_str(it).decode_utf8_lossy()).collect();
+        let segments: Vec<&str> = segments.iter().map(AsRef::as_ref).collect();
+        let target = |topic: &str, rest: &[&str]| Target {
+            topic: Some(topic.into()),
+            partition: rest.get(1).and_then(|partition| partition.parse().ok()),
+        };
+        let any_topic = Target { topic: None, partition: None };
+        match (method.as_str(), segments.as_slice()) {
+            ("POST", &["v1", "topics", topic, ref rest @ .., "records"]) => {
+                Self::Produce(target(topic, rest))
+            }
+            ("POST", &["topics", topic, ref rest @ ..]) => Self::ProduceV2(target(topic, rest)),
+            ("POST", ["v1", "transactions"]) => Self::Transaction,
+            (
+                "GET",
+                &["v1", "topics", topic, ref rest @ .., "records"]
+                | &["topics", topic, ref rest @ .., "records"],
+            ) => Self::Read(Reader::Unnamed, target(topic, rest)),
+            (
+                "GET",
+                &["v1", "groups", group, .., "records"] | &["consumers", group, .., "records"],
+            ) => Self::Read(Reader::Group(group.into()), any_topic),
+            ("POST", &["v1", "queues", queue, "receive"]) => {
+                Self::Read(Reader::Queue(queue.into()), any_topic)
+            }
+            ("POST" | "PUT", &["v1", "groups", group, .., "offsets"]) => {
+                Self::CommitOffsets(group.into())
+            }
+            ("POST", &["consumers", group, .., "offsets"]) => {
+                Self::Commit(Reader::Group(group.into()))
+            }
+            ("POST", &["v1", "queues", queue, "ack" | "release" | "reject"]) => {
+                Self::Commit(Reader::Queue(queue.into()))
+            }
+            ("POST", &["v1", "groups", group, "reset"])
+            | ("DELETE", &["v1", "groups", group] | &["v1", "groups", group, "offsets"]) => {
+                Self::Other(Some(Effect::ResetsGroups(vec![group.into()])))
+            }
+            ("DELETE", &["v1", "topics", topic] | &["v3", "clusters", _, "topics", topic]) => {
+                Self::Other(Some(Effect::DeletesTopics(vec![topic.into()])))
+            }
+            ("POST", ["v3", .., "records" | "records:batch"]) => {
+                Self::Other(Some(Effect::Undecoded("REST Proxy v3 to produce")))
+            }
+            _ => Self::Other(None),
+        }
+    }
+
+    /// Returns whether the proxy must see the bodies.
+    pub(super) fn is_decoded(&self) -> bool {
+        !matches!(self, Self::Other(_))
+    }
+
+    /// Returns the operation, as far as the route determines it.
+    pub(super) fn operation(&self) -> Operation {
+        match self.clone() {
+            Self::Produce(_) | Self::ProduceV2(_) | Self::Transaction => {
+                Operation::new(OperationKind::Write, Reader::Unnamed)
+            }
+            Self::Read(reader, _) => Operation::new(OperationKind::Read, reader),
+            Self::CommitOffsets(group) => {
+                Operation::new(OperationKind::Commit, Reader::Group(group))
+            }
+            Self::Commit(reader) => Operation::new(OperationKind::Commit, reader),
+            Self::Other(effect) => Operation { effect, ..Operation::default() },
+        }
+    }
+
+    /// Adds the records and offsets of a request to `operation`.
+    pub(super) fn add_request(&self, head: &Parts, body: &Bytes, operation: &mut Operation) {
+        if self.decode_request(head, body, operation).is_none() {
+            operation.effect = Some(UNDECODED);
+        }
+    }
+
+    /// Completes `operation` with the results in its response.
+    pub(super) fn add_response(
+        &self,
+        status: StatusCode,
+        headers: &HeaderMap,
+        body: &Bytes,
+        operation: &mut Operation,
+    ) {
+        if status.is_redirection() {
+            operation.set_outcome(Outcome::NotSent);
+        } else if !status.is_success() {
+            let entry: Entry = serde_json::from_slice(body).unwrap_or_default();
+            let error = Refusal {
+                message: entry.message.unwrap_or_else(|| status.to_string()),
+                is_retriable: status.is_server_error() || entry.retriable == Some(true),
+            };
+            operation.set_outcome(error.outcome());
+            if !error.is_retriable {
+                operation.effect = None;
+            }
+            operation.error = Some(error);
+        } else if self.decode_response(headers, body, operation).is_none() {
+            operation.effect = Some(UNDECODED);
+        }
+    }
+
+    /// Adds the records among whole lines of NDJSON or of server-sent events to `read`.
+    pub(super) fn add_lines(&self, lines: &[u8], read: &mut Operation) {
+        let Self::Read(_, source) = self else { return };
+        for line in lines.split(|byte| *byte == b'\n') {
+            if let Ok(entry) = serde_json::from_slice(line.strip_prefix(b"data:").unwrap_or(line)) {
+                deliver(read, source, &entry);
+                read.error = entry.refusal().or(read.error.take());
+            }
+        }
+    }
+
+    fn decode_request(&self, head: &Parts, body: &Bytes, operation: &mut Operation) -> Option<()> {
+        let body = http_records::decompress(&head.headers, body)?;
+        match self {
+            Self::Produce(target) => add_native_records(target, head, &body, operation)?,
+            Self::ProduceV2(target) => {
+                operation.records =
+                    http_records::decode(target, &head.headers, &body, Encoding::Json)?;
+            }
+            Self::Transaction => {
+                add_native_records(
+                    &Target { topic: None, partition: None },
+                    head,
+                    &body,
+                    operation,
+                )?;
+                add_commits(&body, operation);
+            }
+            Self::CommitOffsets(_) => add_commits(&body, operation),
+            Self::Read(..) | Self::Commit(_) | Self::Other(_) => {}
+        }
+        Some(())
+    }
+
+    fn decode_response(
+        &self,
+        headers: &HeaderMap,
+        body: &Bytes,
+        operation: &mut Operation,
+    ) -> Option<()> {
+        match self {
+            Self::Produce(_) | Self::ProduceV2(_) => add_outcomes(body, operation)?,
+            Self::Transaction => operation.set_outcome(Outcome::Appended(None)),
+            Self::Read(..) if is_line_based(headers) => self.add_lines(body, operation),
+            Self::Read(_, source) => add_page(source, headers, body, operation)?,
+            Self::CommitOffsets(_) | Self::Commit(_) | Self::Other(_) => {}
+        }
+        Some(())
+    }
+}
+
+impl Entry {
+    fn position(&self) -> Option<Position> {
+        Some(Position { partition: self.partition?, offset: self.offset? })
+    }
+
+    fn refusal(&self) -> Option<Refusal> {
+        let is_retriable = self.retriable.unwrap_or(self.error_code? == V2_RETRIABLE);
+        Some(Refusal { message: self.message.clone().unwrap_or_default(), is_retriable })
+    }
+}
+
+/// Returns whether a response has one record per line.
+pub(super) fn is_line_based(headers: &HeaderMap) -> bool {
+    matches!(media_type(headers).as_str(), NDJSON | "text/event-stream")
+}
+
+fn add_native_records(
+    target: &Target,
+    head: &Parts,
+    body: &Bytes,
+    write: &mut Operation,
+) -> Option<()> {
+    let headers = &head.headers;
+    let parameter = |name: &str| {
+        let mut pairs = head.uri.query()?.split('&').filter_map(|pair| pair.split_once('='));
+        pairs.find_map(|(key, value)| (key == name).then_some(value))
+    };
+    let partition = target.partition.or_else(|| parameter("partition")?.parse().ok());
+    let target = Target { partition, ..target.clone() };
+    let tokens = ["idempotency-key", "producer-id", "producer-epoch", "producer-seq"];
+    let tokens = tokens.map(|name| headers.get(name));
+    let waits_for_quorum = !matches!(parameter("acks"), Some("leader" | "none" | "1" | "0"));
+    write.records = http_records::decode(&target, headers, body, Encoding::Utf8)?;
+    for (index, record) in write.records.iter_mut().enumerate() {
+        record.waits_for_quorum = waits_for_quorum;
+        if tokens.iter().any(Option::is_some) {
+            record.retry_token = Some(hash((&target, tokens, index)));
+        }
+    }
+    Some(())
+}
+
+fn add_commits(body: &[u8], operation: &mut Operation) {
+    // A commit needs no body, and a transaction no offsets.
+    let Ok(Offsets { group, offsets }) = serde_json::from_slice(body) else { return };
+    if let Some(group) = group {
+        operation.reader = Reader::Group(group);
+    }
+    let commits = offsets.iter().filter_map(|entry| entry.topic.clone().zip(entry.position()));
+    operation.commits = commits.collect();
+}
+
+fn add_outcomes(body: &[u8], write: &mut Operation) -> Option<()> {
+    let Offsets { offsets, .. } = serde_json::from_slice(body).ok()?;
+    write.error = offsets.iter().find_map(Entry::refusal);
+    let mut records = write.records.iter_mut();
+    for entry in &offsets {
+        let failure = entry.refusal().map(|error| error.outcome());
+        for delta in 0..entry.records.unwrap_or(1) {
+            let position = entry.position().map(|it| Position { offset: it.offset + delta, ..it });
+            records.next()?.outcome = failure.unwrap_or(Outcome::Appended(position));
+        }
+    }
+    records.next().is_none().then_some(())
+}
+
+fn add_page(
+    source: &Target,
+    headers: &HeaderMap,
+    body: &Bytes,
+    read: &mut Operation,
+) -> Option<()> {
+    let records: Vec<Entry> = match (media_type(headers).as_str(), body.first()) {
+        (RAW_VALUE, _) => {
+            vec![Entry {
+                offset: header(headers, "record-offset").parse().ok(),
+                ..Entry::default()
+            }]
+        }
+        (_, None) => Vec::new(),
+        (BATCHES, _) => {
+            return batches::deliver(read, source.topic.as_ref()?, source.partition?, body.clone());
+        }
+        (_, Some(b'[')) => serde_json::from_slice(body).ok()?,
+        _ => serde_json::from_slice::<Page>(body).ok()?.records,
+    };
+    records.iter().try_for_each(|record| deliver(read, source, record))
+}
+
+/// Adds a record to `read`. Returns `None` if the entry is not a record.
+fn deliver(read: &mut Operation, source: &Target, record: &Entry) -> Option<()> {
+    let topic = record.topic.as_ref().or(source.topic.as_ref())?;
+    let offset = record.offset?;
+    read.deliver(topic, record.partition.or(source.partition)?, offset..offset + 1);
+    Some(())
+}

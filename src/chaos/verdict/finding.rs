@@ -1,0 +1,142 @@
+//! The results of the checks.
+
+use crate::chaos::history::FaultId;
+use crate::cli::size::pluralize;
+use clap::ValueEnum;
+use serde::Serialize;
+
+/// The maximum number of examples of one finding.
+const EXAMPLES_MAX: usize = 20;
+
+/// The results of all checks.
+#[derive(Debug, Default, Serialize)]
+pub(in crate::chaos) struct Verdict {
+    /// The records whose acknowledgement reached the program.
+    pub(in crate::chaos) acknowledged: u64,
+    /// The acknowledged records that the final logs contain.
+    pub(in crate::chaos) kept: u64,
+    /// The records that reached the program, counted once per group or queue.
+    pub(in crate::chaos) delivered: u64,
+    /// The mistakes of the program.
+    pub(in crate::chaos) findings: Vec<Finding>,
+    /// The mistakes that `--allow` accepts.
+    pub(in crate::chaos) allowed: Vec<Finding>,
+    /// The guarantees that Ottla broke.
+    pub(in crate::chaos) violations: Vec<Finding>,
+    /// The reasons why the run cannot count as a pass.
+    pub(in crate::chaos) unchecked: Vec<String>,
+    /// Observations that are no mistakes.
+    pub(in crate::chaos) notes: Vec<String>,
+}
+
+/// The result of a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(in crate::chaos) enum Conclusion {
+    Passed,
+    ProgramFailed,
+    OttlaFailed,
+    Inconclusive,
+}
+
+/// The occurrences of one mistake with one remedy.
+#[derive(Debug, Serialize)]
+pub(in crate::chaos) struct Finding {
+    pub(in crate::chaos) kind: FindingKind,
+    pub(in crate::chaos) count: u64,
+    pub(in crate::chaos) summary: String,
+    pub(in crate::chaos) remedy: &'static str,
+    pub(in crate::chaos) examples: Vec<Example>,
+}
+
+/// One occurrence of a mistake.
+#[derive(Debug, Serialize)]
+pub(in crate::chaos) struct Example {
+    pub(in crate::chaos) text: String,
+    /// The number of the fault that caused it, counted from 1.
+    pub(in crate::chaos) fault: Option<usize>,
+}
+
+/// The kinds of findings. Those that `--allow` does not accept are Ottla's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub(in crate::chaos) enum FindingKind {
+    Duplicates,
+    GaveUp,
+    Skipped,
+    OneAddress,
+    Stalled,
+    Exited,
+    CheckFailed,
+    #[value(skip)]
+    Lost,
+    #[value(skip)]
+    NotDeduplicated,
+    #[value(skip)]
+    ClusterFailed,
+}
+
+impl FindingKind {
+    fn summary(self, count: u64) -> String {
+        let records = pluralize(count, "record");
+        match self {
+            Self::Duplicates => format!("Your program stored {records} more than once."),
+            Self::GaveUp => {
+                format!("Your program gave up {records} that the cluster never stored.")
+            }
+            Self::Skipped => format!("Your program moved past {records} that it had not received."),
+            Self::OneAddress => {
+                "Your program uses only one node, and fails while it is down.".into()
+            }
+            Self::Stalled => format!("Your program stalled {}.", pluralize(count, "time")),
+            Self::Exited => "Your program exited with an error.".into(),
+            Self::CheckFailed => "Your check command failed.".into(),
+            Self::Lost => format!("Ottla lost {records} that it had acknowledged."),
+            Self::NotDeduplicated => {
+                format!("Ottla stored {records} again on an idempotent retry.")
+            }
+            Self::ClusterFailed => "The cluster did not recover.".into(),
+        }
+    }
+}
+
+impl Verdict {
+    /// Adds `count` occurrences of a mistake, with one example.
+    pub(in crate::chaos) fn report(
+        &mut self,
+        (kind, remedy): (FindingKind, &'static str),
+        count: u64,
+        text: String,
+        cause: Option<FaultId>,
+    ) {
+        let is_ottlas = kind.to_possible_value().is_none();
+        let list = if is_ottlas { &mut self.violations } else { &mut self.findings };
+        let example = Example { text, fault: cause.map(|fault| fault + 1) };
+        let Some(finding) = list.iter_mut().find(|it| (it.kind, it.remedy) == (kind, remedy))
+        else {
+            let summary = kind.summary(count);
+            return list.push(Finding { kind, count, summary, remedy, examples: vec![example] });
+        };
+        finding.count += count;
+        finding.summary = kind.summary(finding.count);
+        if finding.examples.len() < EXAMPLES_MAX {
+            finding.examples.push(example);
+        }
+    }
+
+    pub(in crate::chaos) fn allow(&mut self, kinds: &[FindingKind]) {
+        self.allowed.extend(self.findings.extract_if(.., |it| kinds.contains(&it.kind)));
+    }
+
+    pub(in crate::chaos) fn conclusion(&self) -> Conclusion {
+        if !self.violations.is_empty() {
+            Conclusion::OttlaFailed
+        } else if !self.findings.is_empty() {
+            Conclusion::ProgramFailed
+        } else if !self.unchecked.is_empty() {
+            Conclusion::Inconclusive
+        } else {
+            Conclusion::Passed
+        }
+    }
+}

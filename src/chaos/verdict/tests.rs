@@ -1,0 +1,252 @@
+//! Judges small histories, including those of a faulty cluster, which no real run produces.
+
+use super::*;
+use crate::chaos::final_state::TopicLog;
+use crate::chaos::history::{
+    Content, End, Endpoint, Exchange, FaultKind, Operation, Outcome, Position, Reader, Refusal,
+    SentRecord,
+};
+use FindingKind::{Duplicates, GaveUp, Lost, NotDeduplicated, OneAddress, Skipped, Stalled};
+use std::ops::Range;
+
+fn at(offset: u64) -> Position {
+    Position { partition: 0, offset }
+}
+
+fn exchange(kind: OperationKind, reader: Reader) -> Exchange {
+    Exchange { operation: Operation::new(kind, reader), ..Exchange::default() }
+}
+
+fn write(value: u8, offset: u64) -> Exchange {
+    let mut write = exchange(OperationKind::Write, Reader::Unnamed);
+    write.operation.records.push(SentRecord::new(&"t".into(), None, Some(&[value])));
+    write.with(|record| record.outcome = Outcome::Appended(Some(at(offset))))
+}
+
+fn fetch(offsets: Range<u64>) -> Exchange {
+    let mut fetch = exchange(OperationKind::Read, Reader::Unnamed);
+    fetch.operation.deliver("t", 0, offsets);
+    fetch
+}
+
+fn poll(offsets: Range<u64>) -> Exchange {
+    let mut poll = fetch(offsets);
+    poll.operation.reader = Reader::Group("g".into());
+    poll
+}
+
+fn commit(offset: u64) -> Exchange {
+    let mut commit = exchange(OperationKind::Commit, Reader::Group("g".into()));
+    commit.operation.commits.push(("t".into(), at(offset)));
+    commit
+}
+
+fn end(epoch: i16, commits: bool) -> Exchange {
+    let mut end = exchange(OperationKind::Commit, Reader::Unnamed);
+    end.operation.effect =
+        Some(Effect::EndsTransaction { id: "x".into(), producer: (1, epoch), commits });
+    end
+}
+
+impl Exchange {
+    fn with(mut self, change: impl FnOnce(&mut SentRecord)) -> Self {
+        change(&mut self.operation.records[0]);
+        self
+    }
+
+    fn keyed(self) -> Self {
+        self.with(|record| record.retry_token = Some(1))
+    }
+
+    fn in_epoch(self, epoch: i16) -> Self {
+        self.with(|record| record.transaction = Some((1, epoch)))
+    }
+
+    fn dropped(self) -> Self {
+        Self { end: End::Dropped(0), cause: Some(0), ..self }
+    }
+
+    fn through(self, node: u64, end: End) -> Self {
+        Self { endpoint: Endpoint::Http(node), end, cause: (end == End::Cut).then_some(0), ..self }
+    }
+}
+
+/// Judges one request per second against a log with one record per letter. A space is an offset
+/// without a record, and a `~` one that was trimmed. Node 1 is dead during the first second.
+fn verdict(exchanges: Vec<Exchange>, letters: &str) -> Verdict {
+    verdict_with(exchanges, letters, |_| {})
+}
+
+fn verdict_with(mut exchanges: Vec<Exchange>, letters: &str, change: fn(&mut History)) -> Verdict {
+    let mut now = Duration::ZERO;
+    for exchange in &mut exchanges {
+        (exchange.sent, exchange.ended) = (now, now);
+        now += Duration::from_secs(1);
+    }
+    let mut log = TopicLog::default();
+    for (offset, letter) in (0..).zip(letters.bytes()) {
+        if letter == b'~' {
+            log.starts.insert(0, offset + 1);
+        } else if letter != b' ' {
+            log.records.insert(at(offset), Content::of(None, Some(&[letter])));
+        }
+    }
+    let fault = Fault {
+        kind: FaultKind::Kill,
+        node: Some(1),
+        description: String::new(),
+        began: Duration::ZERO,
+        ended: Some(Duration::from_secs(1)),
+        failover: None,
+    };
+    let mut history = History { exchanges, faults: vec![fault], ..History::default() };
+    change(&mut history);
+    let state = FinalState { topics: [("t".into(), log)].into(), ..FinalState::default() };
+    let ending = Ending { at: now, code: Some(0), was_stopped: true };
+    judge(&history, &state, ending, Duration::from_secs(5))
+}
+
+#[track_caller]
+fn expect<const N: usize>(exchanges: [Exchange; N], log: &str, expected: &[(FindingKind, u64)]) {
+    let verdict = verdict(exchanges.into(), log);
+    let found = verdict.violations.iter().chain(&verdict.findings);
+    assert_eq!(found.map(|it| (it.kind, it.count)).collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn a_missing_record_is_blamed_on_ottla_only_if_ottla_promised_to_keep_it() {
+    expect([write(b'a', 0)], "a", &[]);
+    expect([write(b'a', 0)], "", &[(Lost, 1)]);
+    expect([write(b'a', 0)], "ba", &[(Lost, 1)]);
+    expect([write(b'a', 0), write(b'b', 1)], "~", &[(Lost, 1)]);
+    expect([write(b'a', 0).with(|it| it.outcome = Outcome::Appended(None))], "b", &[(Lost, 1)]);
+    expect([write(b'a', 0).with(|it| it.waits_for_quorum = false)], "", &[(GaveUp, 1)]);
+    expect([write(b'a', 0).keyed().dropped(), write(b'b', 0).keyed()], "a", &[(GaveUp, 1)]);
+    let rejected = || write(b'b', 0).with(|it| it.outcome = Outcome::Rejected);
+    expect([write(b'a', 0).keyed(), rejected()], "a", &[]);
+    expect([write(b'a', 0).keyed(), rejected().keyed()], "a", &[(GaveUp, 1)]);
+    assert_eq!(verdict(vec![write(b'a', 0)], "").conclusion(), Conclusion::OttlaFailed);
+}
+
+#[test]
+fn a_duplicate_is_blamed_on_ottla_only_if_the_retry_was_idempotent() {
+    expect([write(b'a', 0).keyed().dropped(), write(b'a', 0).keyed()], "a", &[]);
+    expect(
+        [write(b'a', 0).keyed().dropped(), write(b'a', 1).keyed()],
+        "aa",
+        &[(NotDeduplicated, 1)],
+    );
+    expect([write(b'a', 0).dropped(), write(b'a', 1)], "aa", &[(Duplicates, 1)]);
+    expect([write(b'a', 0).dropped(), write(b'a', 1)], "~a", &[(Duplicates, 1)]);
+
+    let encoded = |offset| write(b'a', offset).with(|it| it.content = Content::Unencoded(1));
+    expect([encoded(0).dropped(), encoded(1)], "xx", &[(Duplicates, 1)]);
+
+    let mut partial = write(b'a', 0);
+    partial.operation.error = Some(Refusal { message: String::new(), is_retriable: true });
+    expect([partial.clone()], "a", &[]);
+    expect([partial.clone().keyed(), write(b'a', 0).keyed()], "a", &[]);
+    expect([partial.clone().keyed(), write(b'a', 1)], "aa", &[(Duplicates, 1)]);
+    expect([partial, write(b'a', 1)], "aa", &[(Duplicates, 1)]);
+}
+
+#[test]
+fn a_transactional_record_counts_once_its_commit_is_acknowledged() {
+    let first = || write(b'a', 0).in_epoch(0);
+    expect([first()], "", &[]);
+    expect([first().dropped(), end(0, false)], "", &[(GaveUp, 1)]);
+    expect([first(), end(0, true)], "", &[(Lost, 1)]);
+    expect([first(), end(0, false), write(b'a', 2).in_epoch(0), end(0, true)], "  a", &[]);
+    expect([first(), end(0, true).dropped(), end(0, true)], "a", &[]);
+    let again = write(b'a', 2).in_epoch(1);
+    expect([first(), end(0, true).dropped(), again, end(1, true)], "a a", &[(Duplicates, 1)]);
+}
+
+#[test]
+fn a_reader_must_not_pass_records_that_it_has_not_received() {
+    expect([poll(0..2).dropped(), poll(0..4), commit(4)], "abcd", &[]);
+    expect([poll(0..2).dropped(), poll(2..4), commit(4)], "abcd", &[(Skipped, 2)]);
+    expect([poll(0..2).dropped(), fetch(0..4), poll(2..4), commit(4)], "abcd", &[(Skipped, 2)]);
+    expect([poll(2..4), commit(4)], "abcd", &[]);
+    expect([fetch(0..1), commit(4)], "abcd", &[(Skipped, 3)]);
+    expect([poll(0..1), poll(3..4), commit(5)], "a  d ", &[]);
+    expect([poll(0..1), commit(2), poll(1..2)], "ab", &[(Skipped, 1)]);
+    expect([fetch(3..4), commit(4)], "abcd", &[]);
+    expect([fetch(0..1), fetch(3..4)], "abcd", &[(Skipped, 2)]);
+    expect(
+        [fetch(0..1), commit(1), fetch(1..2).dropped(), fetch(3..4), commit(4)],
+        "abcd",
+        &[(Skipped, 2)],
+    );
+    expect([fetch(0..1).dropped(), fetch(1..2)], "ab", &[(Skipped, 1)]);
+    expect([fetch(0..1), fetch(1..2).dropped()], "ab", &[]);
+}
+
+#[test]
+fn a_program_must_fail_over_and_resume() {
+    let cut = || fetch(0..0).through(1, End::Cut);
+    expect([cut(), fetch(0..1).through(2, End::Answered)], "a", &[]);
+    expect([cut(), fetch(0..1).through(1, End::Answered)], "a", &[(OneAddress, 1)]);
+
+    let idle = Exchange::default;
+    let lost = || fetch(0..1).dropped();
+    let mut expired = poll(0..0);
+    expired.operation.error = Some(Refusal { message: String::new(), is_retriable: false });
+    expect([poll(0..1).dropped(), expired, idle(), idle(), idle(), idle()], "a", &[(Stalled, 1)]);
+    let long_poll = |history: &mut History| history.exchanges[1].ended = Duration::from_secs(30);
+    assert!(verdict_with(vec![lost(), fetch(0..1)], "a", long_poll).findings.is_empty());
+
+    expect([lost(), idle(), idle(), idle(), idle(), fetch(0..1)], "a", &[]);
+    expect([lost(), idle(), idle(), idle(), idle(), write(b'a', 0)], "a", &[(Stalled, 1)]);
+    expect(
+        [commit(0).dropped(), idle(), idle(), idle(), idle(), fetch(0..1)],
+        "a",
+        &[(Stalled, 1)],
+    );
+}
+
+#[test]
+fn a_run_that_cannot_be_checked_does_not_pass() {
+    let idle = Exchange::default;
+    let mut undecoded = idle();
+    undecoded.operation.effect = Some(Effect::Undecoded("something"));
+    for (exchanges, log, conclusion) in [
+        (vec![write(b'a', 0)], "a", Conclusion::Passed),
+        (vec![], "", Conclusion::Inconclusive),
+        (vec![fetch(0..0)], "", Conclusion::Inconclusive),
+        (vec![idle(), idle(), write(b'a', 0)], "a", Conclusion::Inconclusive),
+        (vec![write(b'a', 0), undecoded], "a", Conclusion::Inconclusive),
+        (
+            vec![write(b'a', 0).dropped(), write(b'a', 1), write(b'a', 2)],
+            "aaa",
+            Conclusion::Inconclusive,
+        ),
+    ] {
+        assert_eq!(verdict(exchanges.clone(), log).conclusion(), conclusion, "{exchanges:?}");
+    }
+}
+
+#[test]
+fn a_record_of_the_feed_is_no_duplicate_of_the_program() {
+    let requeued = vec![write(b'a', 1).keyed().dropped(), write(b'a', 1).keyed()];
+    let verdict = verdict_with(requeued, "aa", |history| history.fed.extend([("t".into(), at(0))]));
+    assert_eq!(verdict.conclusion(), Conclusion::Passed);
+}
+
+#[test]
+fn a_killed_program_need_not_retry_but_must_not_start_over() {
+    let kill = |history: &mut History| history.faults[0].kind = FaultKind::KillProgram;
+    let unsent = write(b'a', 0).with(|it| it.outcome = Outcome::NotSent).dropped();
+    for (exchanges, log, findings) in [
+        (vec![unsent], "", 0),
+        (vec![write(b'a', 0), write(b'a', 1)], "aa", 1),
+        (vec![write(b'a', 0), write(b'a', 1), write(b'a', 2)], "aaa", 0),
+        (vec![write(b'a', 0), fetch(0..1), write(b'a', 1)], "aa", 0),
+    ] {
+        assert_eq!(
+            verdict_with(exchanges.clone(), log, kill).findings.len(),
+            findings,
+            "{exchanges:?}"
+        );
+    }
+}

@@ -1,0 +1,285 @@
+//! Compares the program's writes with the final logs.
+
+use super::attempts::{self, Sent};
+use super::fate::{self, Attempt, Fate, Status};
+use super::finding::Verdict;
+use super::mistakes;
+use crate::chaos::final_state::{FinalState, TopicLog};
+use crate::chaos::history::{
+    Content, FaultId, FaultKind, History, Name, OperationKind, Outcome, Position, clock,
+};
+use crate::cli::size::pluralize;
+use copy::text::first_names;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The longest backoff that is assumed for a retry that a kill of the program has prevented.
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
+
+/// The facts about the program that apply to all topics.
+struct Producer {
+    /// The faults that killed the program, with their times.
+    kills: Vec<(FaultId, Duration)>,
+    /// Whether it also reads. Redelivered input then explains repeated or changed output.
+    is_consumer: bool,
+}
+
+/// The check of one topic.
+struct TopicCheck<'a> {
+    producer: &'a Producer,
+    topic: &'a Name,
+    log: &'a TopicLog,
+    /// The places of all copies of each record, except those that a feed wrote.
+    places: HashMap<Content, Vec<Position>>,
+    /// The retry tokens that the program used for different records.
+    reused_tokens: HashSet<u64>,
+    /// The number of records that each remark applies to.
+    notes: BTreeMap<&'static str, u64>,
+    unchecked: BTreeMap<&'static str, u64>,
+}
+
+pub(super) fn check(history: &History, state: &FinalState, verdict: &mut Verdict) {
+    let never_created = TopicLog::default();
+    let kills =
+        history.faults.iter().enumerate().filter(|(_, it)| it.kind == FaultKind::KillProgram);
+    let producer = Producer {
+        kills: kills.map(|(id, fault)| (id, fault.began)).collect(),
+        is_consumer: history.exchanges.iter().any(|it| it.operation.kind == OperationKind::Read),
+    };
+    for (topic, sent) in attempts::by_topic(history) {
+        if state.deleted_topics.contains(topic) {
+            continue;
+        }
+        let log = state.topics.get(topic).unwrap_or(&never_created);
+        let mut check = TopicCheck::new(history, &producer, topic, log, &sent);
+        let mut records: Vec<_> =
+            sent.chunk_by(|a, b| a.record.content == b.record.content).collect();
+        records.sort_by_key(|attempts| attempts.first().map(|first| first.exchange.sent));
+        for attempts in records {
+            check.check_kept(attempts, verdict);
+            check.check_fate(attempts, verdict);
+        }
+        let line = |(text, count)| format!("{} of {topic}: {text}", pluralize(count, "record"));
+        verdict.notes.extend(check.notes.into_iter().map(line));
+        verdict.unchecked.extend(check.unchecked.into_iter().map(line));
+    }
+}
+
+impl Producer {
+    /// Returns the kill after which the program wrote a record again that it writes once per start.
+    fn replay(&self, attempts: &[Sent<'_>]) -> Option<FaultId> {
+        let acknowledged = attempts.iter().filter(|it| it.attempt.status == Status::Acknowledged);
+        let kills_before =
+            |sent: &Sent<'_>| self.kills.partition_point(|it| it.1 < sent.exchange.sent);
+        let starts: Vec<usize> = acknowledged.map(kills_before).collect();
+        if self.is_consumer || !starts.is_sorted_by(|a, b| a < b) {
+            return None;
+        }
+        self.kills.get(starts.get(1)? - 1).map(|(fault, _)| *fault)
+    }
+
+    /// Returns whether a kill may have kept the program from retrying an attempt.
+    fn was_killed_after(&self, sent: &Sent<'_>) -> bool {
+        let retry_time = sent.exchange.sent..sent.exchange.ended + BACKOFF_MAX;
+        self.kills
+            .iter()
+            .any(|(fault, time)| sent.cause == Some(*fault) || retry_time.contains(time))
+    }
+
+    /// Returns whether the program dropped a transaction because this attempt met a fault.
+    fn abandoned_transaction(&self, sent: &Sent<'_>) -> bool {
+        sent.cause.is_some() && !self.is_consumer && !self.was_killed_after(sent)
+    }
+}
+
+impl<'a> TopicCheck<'a> {
+    fn new(
+        history: &History,
+        producer: &'a Producer,
+        topic: &'a Name,
+        log: &'a TopicLog,
+        sent: &[Sent<'_>],
+    ) -> Self {
+        let mut places = HashMap::<_, Vec<_>>::new();
+        for (position, content) in &log.records {
+            if !history.fed.contains(&(Arc::clone(topic), *position)) {
+                places.entry(*content).or_default().push(*position);
+            }
+        }
+        let mut first_uses = HashMap::new();
+        let mut reused_tokens = HashSet::new();
+        for Sent { record, .. } in sent {
+            if let Some(token) = record.retry_token
+                && *first_uses.entry(token).or_insert(record.content) != record.content
+            {
+                reused_tokens.insert(token);
+            }
+        }
+        Self {
+            producer,
+            topic,
+            log,
+            places,
+            reused_tokens,
+            notes: BTreeMap::new(),
+            unchecked: BTreeMap::new(),
+        }
+    }
+
+    /// Checks that the log has each acknowledged write of one record, at the acknowledged offset.
+    fn check_kept(&mut self, attempts: &[Sent<'_>], verdict: &mut Verdict) {
+        let mut seen = HashSet::new();
+        for sent in attempts.iter().filter(|it| it.attempt.status == Status::Acknowledged) {
+            if !seen.insert(sent.attempt.write) {
+                continue;
+            }
+            verdict.acknowledged += 1;
+            let content = sent.record.content;
+            let found = sent.position().and_then(|position| self.log.records.get(&position));
+            let is_kept = match (sent.position(), content) {
+                (Some(_), Content::Stored(_)) => found == Some(&content),
+                (Some(_), Content::Unencoded(_)) => found.is_some(),
+                (None, Content::Stored(_)) => {
+                    self.places.get(&content).map_or(0, Vec::len) >= seen.len()
+                }
+                (None, Content::Unencoded(_)) => {
+                    count(&mut self.unchecked, "encoded by the node, at an unknown offset.");
+                    continue;
+                }
+            };
+            if is_kept {
+                verdict.kept += 1;
+            } else if found.is_none() && self.log.may_have_removed(sent.position()) {
+                count(&mut self.notes, "acknowledged, and since compacted or trimmed.");
+            } else {
+                let mistake = if !sent.record.waits_for_quorum {
+                    mistakes::WEAK_ACKS
+                } else if self.reused_tokens.contains(&sent.attempt.write) {
+                    mistakes::REUSED_TOKEN
+                } else {
+                    mistakes::LOST
+                };
+                verdict.report(mistake, 1, self.describe(sent, sent.position()), sent.cause);
+            }
+        }
+    }
+
+    /// Checks how the program handled the failed attempts to write one record.
+    fn check_fate(&mut self, attempts: &[Sent<'_>], verdict: &mut Verdict) {
+        let copies = self.copies(attempts);
+        let judged: Vec<Attempt> = attempts.iter().map(Sent::for_retries).collect();
+        let evidence = |index: usize| attempts.get(index).expect("the fate names an attempt");
+        match fate::judge(&judged, copies.len()) {
+            Fate::Fine => {}
+            Fate::Unconfirmed => {
+                count(&mut self.notes, "stored, although the program got no acknowledgement.");
+            }
+            Fate::Repeated | Fate::Ambiguous if self.producer.replay(attempts).is_some() => {
+                let (text, cause) =
+                    (self.describe(evidence(0), copies), self.producer.replay(attempts));
+                verdict.report(mistakes::REPLAY_AFTER_RESTART, 1, text, cause);
+            }
+            Fate::Repeated => count(
+                &mut self.notes,
+                "written more than once without a failed write, so perhaps on purpose or after a \
+                 redelivery.",
+            ),
+            Fate::Ambiguous => count(
+                &mut self.unchecked,
+                "written many times, so a retry looks like a new record. Put a unique id in each \
+                 key or value.",
+            ),
+            Fate::Withdrawn(index) => self.check_withdrawn(evidence(index), verdict),
+            Fate::Duplicated(index) => {
+                // Prefer an attempt that is known to have stored a copy.
+                let stored =
+                    attempts.iter().find(|it| it.position().is_some() && it.cause.is_some());
+                let sent = stored.unwrap_or(evidence(index));
+                let mistake = match (sent.is_kafka(), sent.record.retry_token) {
+                    (false, None) => mistakes::RETRY_WITHOUT_KEY,
+                    (false, Some(_)) => mistakes::RETRY_WITH_NEW_KEY,
+                    (true, None) => mistakes::NO_IDEMPOTENCE,
+                    (true, Some(_)) => mistakes::SENT_AS_NEW,
+                };
+                verdict.report(mistake, 1, self.describe(sent, copies), sent.cause);
+            }
+            Fate::GivenUp(index) if self.producer.was_killed_after(evidence(index)) => count(
+                &mut self.notes,
+                "unacknowledged when the program was killed, and not sent again.",
+            ),
+            Fate::GivenUp(_) if self.may_have_hidden_copy(attempts) => count(
+                &mut self.unchecked,
+                "not retried after an unknown outcome, and the final log cannot show the result.",
+            ),
+            Fate::GivenUp(index) => {
+                let sent = evidence(index);
+                let mistake = match (sent.record.waits_for_quorum, sent.is_kafka()) {
+                    (false, _) => mistakes::WEAK_ACKS,
+                    (true, true) => mistakes::NO_KAFKA_RETRY,
+                    (true, false) => mistakes::NO_HTTP_RETRY,
+                };
+                verdict.report(mistake, 1, self.describe(sent, None), sent.cause);
+            }
+            Fate::NotDeduplicated => {
+                let sent = evidence(0);
+                verdict.report(
+                    mistakes::NOT_DEDUPLICATED,
+                    1,
+                    self.describe(sent, copies),
+                    sent.cause,
+                );
+            }
+        }
+    }
+
+    /// Checks the last attempt of a record that was rejected, or whose transaction did not commit.
+    fn check_withdrawn(&mut self, sent: &Sent<'_>, verdict: &mut Verdict) {
+        let is_rejected = sent.record.outcome == Outcome::Rejected;
+        if is_rejected && self.reused_tokens.contains(&sent.attempt.write) {
+            verdict.report(mistakes::REUSED_TOKEN, 1, self.describe(sent, None), sent.cause);
+        } else if is_rejected {
+            count(&mut self.notes, "rejected with a permanent error.");
+        } else if self.producer.abandoned_transaction(sent) {
+            verdict.report(mistakes::NO_KAFKA_RETRY, 1, self.describe(sent, None), sent.cause);
+        } else {
+            count(&mut self.notes, "written only in transactions that were not committed.");
+        }
+    }
+
+    /// Returns the places at which a record is stored, or was until it was compacted or trimmed.
+    fn copies(&self, attempts: &[Sent<'_>]) -> BTreeSet<Position> {
+        let stored = attempts.iter().find_map(|sent| match sent.record.content {
+            Content::Stored(_) => Some(&sent.record.content),
+            Content::Unencoded(_) => self.log.records.get(&sent.position()?),
+        });
+        let present = stored.and_then(|content| self.places.get(content)).into_iter().flatten();
+        let removed = attempts
+            .iter()
+            .filter(|sent| sent.record.transaction.is_none())
+            .filter_map(Sent::position)
+            .filter(|it| {
+                self.log.may_have_removed(Some(*it)) && !self.log.records.contains_key(it)
+            });
+        present.copied().chain(removed).collect()
+    }
+
+    /// Returns whether an attempt may have stored a copy that `copies` cannot find.
+    fn may_have_hidden_copy(&self, attempts: &[Sent<'_>]) -> bool {
+        attempts.iter().filter(|sent| sent.attempt.status == Status::Uncertain).any(|sent| {
+            self.log.may_have_removed(None) || matches!(sent.record.content, Content::Unencoded(_))
+        })
+    }
+
+    fn describe(&self, sent: &Sent<'_>, places: impl IntoIterator<Item = Position>) -> String {
+        let topic = self.topic;
+        let place = |it: Position| format!("{topic}-{} offset {}", it.partition, it.offset);
+        let places: Vec<String> = places.into_iter().map(place).collect();
+        let places = if places.is_empty() { topic.to_string() } else { first_names(&places) };
+        format!("{places}, sent at {}: {}", clock(sent.exchange.sent), sent.record.preview)
+    }
+}
+
+fn count(remarks: &mut BTreeMap<&'static str, u64>, text: &'static str) {
+    *remarks.entry(text).or_default() += 1;
+}
