@@ -25,6 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const QUIET_TIME: Duration = Duration::from_secs(2);
 /// How long the proxies may take to notice that the connections of a dead program are closed.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The part of the recovery from each outage that counts toward `--for`.
+const USUAL_HEAL_TIME: Duration = Duration::from_secs(2);
 /// How long the cluster may take to become healthy after an outage, even on a slow machine.
 const HEAL_TIMEOUT: Duration = Duration::from_mins(3);
 
@@ -84,6 +86,8 @@ impl Run<'_> {
             match FinalState::read(&history, self.client).await {
                 Ok(state) => {
                     verdict = verdict::judge(&history, &state, ending, self.args.stall_after);
+                    verdict::note_missing_faults(&history, &self.args.fault_kinds(), &mut verdict);
+                    verdict::excuse_overload(&history, self.args.outage, &mut verdict);
                 }
                 Err(failure) => {
                     verdict.unchecked.push(format!("The final read failed: {}", failure.message));
@@ -115,7 +119,10 @@ impl Run<'_> {
                 self.restart_program().await?;
                 deadline += killed.elapsed();
             } else {
+                // A slow machine must see the same faults as a fast one.
+                let expected_end = Instant::now() + args.outage + USUAL_HEAL_TIME;
                 Box::pin(self.inject_outage(step)).await?;
+                deadline += expected_end.elapsed();
             }
         }
         Ok(())

@@ -27,6 +27,11 @@ pub(super) const SENT_AS_NEW: Mistake = (
      the client, with a long delivery.timeout.ms, and use transactions across restarts: \
      docs/concepts/transactions.md",
 );
+pub(super) const BATCH_RETRY: Mistake = (
+    FindingKind::Duplicates,
+    "After one write had failed, the program or its client also repeated others as new writes. \
+     Retry only the failed request, or keep the keys: docs/develop/samples.md#error-handling",
+);
 pub(super) const REPLAY_AFTER_RESTART: Mistake = (
     FindingKind::Duplicates,
     "The restarted program repeated earlier writes. Derive each Idempotency-Key from the data, or \

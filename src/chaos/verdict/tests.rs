@@ -3,8 +3,8 @@
 use super::*;
 use crate::chaos::final_state::TopicLog;
 use crate::chaos::history::{
-    Content, End, Endpoint, Exchange, FaultKind, Operation, Outcome, Position, Reader, Refusal,
-    SentRecord,
+    Content, Effect, End, Endpoint, Exchange, Fault, FaultKind, Operation, OperationKind, Outcome,
+    Position, Reader, Refusal, SentRecord,
 };
 use FindingKind::{Duplicates, GaveUp, Lost, NotDeduplicated, OneAddress, Skipped, Stalled};
 use std::ops::Range;
@@ -46,6 +46,17 @@ fn end(epoch: i16, commits: bool) -> Exchange {
     end.operation.effect =
         Some(Effect::EndsTransaction { id: "x".into(), producer: (1, epoch), commits });
     end
+}
+
+fn kill(seconds: u64) -> Fault {
+    Fault {
+        kind: FaultKind::Kill,
+        node: Some(1),
+        description: String::new(),
+        began: Duration::ZERO,
+        ended: Some(Duration::from_secs(seconds)),
+        failover: None,
+    }
 }
 
 impl Exchange {
@@ -91,15 +102,7 @@ fn verdict_with(mut exchanges: Vec<Exchange>, letters: &str, change: fn(&mut His
             log.records.insert(at(offset), Content::of(None, Some(&[letter])));
         }
     }
-    let fault = Fault {
-        kind: FaultKind::Kill,
-        node: Some(1),
-        description: String::new(),
-        began: Duration::ZERO,
-        ended: Some(Duration::from_secs(1)),
-        failover: None,
-    };
-    let mut history = History { exchanges, faults: vec![fault], ..History::default() };
+    let mut history = History { exchanges, faults: vec![kill(1)], ..History::default() };
     change(&mut history);
     let state = FinalState { topics: [("t".into(), log)].into(), ..FinalState::default() };
     let ending = Ending { at: now, code: Some(0), was_stopped: true };
@@ -141,6 +144,9 @@ fn a_duplicate_is_blamed_on_ottla_only_if_the_retry_was_idempotent() {
 
     let encoded = |offset| write(b'a', offset).with(|it| it.content = Content::Unencoded(1));
     expect([encoded(0).dropped(), encoded(1)], "xx", &[(Duplicates, 1)]);
+
+    let unsent = write(b'b', 0).with(|it| it.outcome = Outcome::NotSent).dropped();
+    expect([write(b'a', 0), unsent, write(b'a', 1), write(b'b', 2)], "aab", &[(Duplicates, 1)]);
 
     let mut partial = write(b'a', 0);
     partial.operation.error = Some(Refusal { message: String::new(), is_retriable: true });
@@ -217,7 +223,7 @@ fn a_run_that_cannot_be_checked_does_not_pass() {
         (vec![idle(), idle(), write(b'a', 0)], "a", Conclusion::Inconclusive),
         (vec![write(b'a', 0), undecoded], "a", Conclusion::Inconclusive),
         (
-            vec![write(b'a', 0).dropped(), write(b'a', 1), write(b'a', 2)],
+            vec![write(b'a', 0), write(b'a', 1).dropped(), write(b'a', 2)],
             "aaa",
             Conclusion::Inconclusive,
         ),
@@ -236,17 +242,30 @@ fn a_record_of_the_feed_is_no_duplicate_of_the_program() {
 #[test]
 fn a_killed_program_need_not_retry_but_must_not_start_over() {
     let kill = |history: &mut History| history.faults[0].kind = FaultKind::KillProgram;
+    let mut input = fetch(0..1);
+    input.operation.deliveries[0].topic = "input".into();
     let unsent = write(b'a', 0).with(|it| it.outcome = Outcome::NotSent).dropped();
     for (exchanges, log, findings) in [
         (vec![unsent], "", 0),
         (vec![write(b'a', 0), write(b'a', 1)], "aa", 1),
         (vec![write(b'a', 0), write(b'a', 1), write(b'a', 2)], "aaa", 0),
-        (vec![write(b'a', 0), fetch(0..1), write(b'a', 1)], "aa", 0),
+        (vec![write(b'a', 0), input, write(b'a', 1)], "aa", 0),
     ] {
         assert_eq!(
             verdict_with(exchanges.clone(), log, kill).findings.len(),
             findings,
             "{exchanges:?}"
         );
+    }
+}
+
+#[test]
+fn giving_up_during_an_unplanned_long_outage_is_inconclusive() {
+    for (seconds, conclusion) in [(6, Conclusion::ProgramFailed), (60, Conclusion::Inconclusive)] {
+        let mut verdict =
+            verdict(vec![write(b'a', 0).with(|it| it.outcome = Outcome::NotSent).dropped()], "");
+        let history = History { faults: vec![kill(seconds)], ..History::default() };
+        excuse_overload(&history, Duration::from_secs(4), &mut verdict);
+        assert_eq!(verdict.conclusion(), conclusion);
     }
 }

@@ -3,27 +3,14 @@
 use super::attempts::{self, Sent};
 use super::fate::{self, Attempt, Fate, Status};
 use super::finding::Verdict;
-use super::mistakes;
+use super::mistakes::{self, Mistake};
+use super::producer::Producer;
 use crate::chaos::final_state::{FinalState, TopicLog};
-use crate::chaos::history::{
-    Content, FaultId, FaultKind, History, Name, OperationKind, Outcome, Position, clock,
-};
+use crate::chaos::history::{Content, FaultId, History, Name, Outcome, Position, clock};
 use crate::cli::size::pluralize;
 use copy::text::first_names;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
-use std::time::Duration;
-
-/// The longest backoff that is assumed for a retry that a kill of the program has prevented.
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
-
-/// The facts about the program that apply to all topics.
-struct Producer {
-    /// The faults that killed the program, with their times.
-    kills: Vec<(FaultId, Duration)>,
-    /// Whether it also reads. Redelivered input then explains repeated or changed output.
-    is_consumer: bool,
-}
 
 /// The check of one topic.
 struct TopicCheck<'a> {
@@ -34,6 +21,8 @@ struct TopicCheck<'a> {
     places: HashMap<Content, Vec<Position>>,
     /// The retry tokens that the program used for different records.
     reused_tokens: HashSet<u64>,
+    /// Whether the program repeats any record without a fault.
+    repeats_on_purpose: bool,
     /// The number of records that each remark applies to.
     notes: BTreeMap<&'static str, u64>,
     unchecked: BTreeMap<&'static str, u64>,
@@ -41,21 +30,25 @@ struct TopicCheck<'a> {
 
 pub(super) fn check(history: &History, state: &FinalState, verdict: &mut Verdict) {
     let never_created = TopicLog::default();
-    let kills =
-        history.faults.iter().enumerate().filter(|(_, it)| it.kind == FaultKind::KillProgram);
-    let producer = Producer {
-        kills: kills.map(|(id, fault)| (id, fault.began)).collect(),
-        is_consumer: history.exchanges.iter().any(|it| it.operation.kind == OperationKind::Read),
-    };
+    let spans = history.exchanges.iter().flat_map(|it| &it.operation.deliveries);
+    let inputs: BTreeSet<&Name> = spans.map(|span| &span.topic).collect();
     for (topic, sent) in attempts::by_topic(history) {
         if state.deleted_topics.contains(topic) {
             continue;
         }
         let log = state.topics.get(topic).unwrap_or(&never_created);
+        let producer = Producer::new(history, &sent, inputs.iter().any(|input| *input != topic));
         let mut check = TopicCheck::new(history, &producer, topic, log, &sent);
         let mut records: Vec<_> =
             sent.chunk_by(|a, b| a.record.content == b.record.content).collect();
         records.sort_by_key(|attempts| attempts.first().map(|first| first.exchange.sent));
+        check.repeats_on_purpose = records.iter().any(|attempts| {
+            let mut acknowledged =
+                attempts.iter().filter(|it| it.attempt.status == Status::Acknowledged);
+            let first = acknowledged.next().map(|it| it.attempt.write);
+            acknowledged.any(|it| Some(it.attempt.write) != first)
+                && producer.batch_retry(attempts).or(producer.replay(attempts)).is_none()
+        });
         for attempts in records {
             check.check_kept(attempts, verdict);
             check.check_fate(attempts, verdict);
@@ -63,33 +56,6 @@ pub(super) fn check(history: &History, state: &FinalState, verdict: &mut Verdict
         let line = |(text, count)| format!("{} of {topic}: {text}", pluralize(count, "record"));
         verdict.notes.extend(check.notes.into_iter().map(line));
         verdict.unchecked.extend(check.unchecked.into_iter().map(line));
-    }
-}
-
-impl Producer {
-    /// Returns the kill after which the program wrote a record again that it writes once per start.
-    fn replay(&self, attempts: &[Sent<'_>]) -> Option<FaultId> {
-        let acknowledged = attempts.iter().filter(|it| it.attempt.status == Status::Acknowledged);
-        let kills_before =
-            |sent: &Sent<'_>| self.kills.partition_point(|it| it.1 < sent.exchange.sent);
-        let starts: Vec<usize> = acknowledged.map(kills_before).collect();
-        if self.is_consumer || !starts.is_sorted_by(|a, b| a < b) {
-            return None;
-        }
-        self.kills.get(starts.get(1)? - 1).map(|(fault, _)| *fault)
-    }
-
-    /// Returns whether a kill may have kept the program from retrying an attempt.
-    fn was_killed_after(&self, sent: &Sent<'_>) -> bool {
-        let retry_time = sent.exchange.sent..sent.exchange.ended + BACKOFF_MAX;
-        self.kills
-            .iter()
-            .any(|(fault, time)| sent.cause == Some(*fault) || retry_time.contains(time))
-    }
-
-    /// Returns whether the program dropped a transaction because this attempt met a fault.
-    fn abandoned_transaction(&self, sent: &Sent<'_>) -> bool {
-        sent.cause.is_some() && !self.is_consumer && !self.was_killed_after(sent)
     }
 }
 
@@ -122,6 +88,7 @@ impl<'a> TopicCheck<'a> {
             log,
             places,
             reused_tokens,
+            repeats_on_purpose: false,
             notes: BTreeMap::new(),
             unchecked: BTreeMap::new(),
         }
@@ -175,10 +142,10 @@ impl<'a> TopicCheck<'a> {
             Fate::Unconfirmed => {
                 count(&mut self.notes, "stored, although the program got no acknowledgement.");
             }
-            Fate::Repeated | Fate::Ambiguous if self.producer.replay(attempts).is_some() => {
-                let (text, cause) =
-                    (self.describe(evidence(0), copies), self.producer.replay(attempts));
-                verdict.report(mistakes::REPLAY_AFTER_RESTART, 1, text, cause);
+            Fate::Repeated | Fate::Ambiguous
+                if let Some((mistake, fault)) = self.repetition(attempts) =>
+            {
+                verdict.report(mistake, 1, self.describe(evidence(0), copies), Some(fault));
             }
             Fate::Repeated => count(
                 &mut self.notes,
@@ -231,6 +198,15 @@ impl<'a> TopicCheck<'a> {
                 );
             }
         }
+    }
+
+    /// Returns the mistake and the fault that explain why an acknowledged record was sent again.
+    fn repetition(&self, attempts: &[Sent<'_>]) -> Option<(Mistake, FaultId)> {
+        if self.repeats_on_purpose {
+            return None;
+        }
+        let replay = self.producer.replay(attempts).map(|it| (mistakes::REPLAY_AFTER_RESTART, it));
+        replay.or_else(|| Some((mistakes::BATCH_RETRY, self.producer.batch_retry(attempts)?)))
     }
 
     /// Checks the last attempt of a record that was rejected, or whose transaction did not commit.
