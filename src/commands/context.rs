@@ -91,7 +91,7 @@ impl Contexts {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
             text => text.map_err(|error| Failure::file(path, &error))?,
         };
-        toml::from_str(&text).map_err(|error| {
+        toml::from_str(&textfile::normalize_toml_spaces(&text)).map_err(|error| {
             Failure::new(Exit::Failed, format!("{}: {}", path.display(), error.message()))
         })
     }
@@ -257,6 +257,8 @@ mod tests {
         assert_eq!((read.current(), read.lookup("prod").unwrap()), (Some(&context), &context));
         assert!(read.lookup("test").unwrap_err().message.contains("\"test\""));
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+        fs::write(&path, fs::read_to_string(&path).unwrap().replace(' ', "\u{a0}")).unwrap();
+        assert_eq!(Contexts::read_from(&path).unwrap().current(), Some(&context));
         fs::write(&path, "contexts = 7").unwrap();
         assert!(Contexts::read_from(&path).unwrap_err().message.contains("contexts.toml"));
     }

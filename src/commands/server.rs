@@ -181,8 +181,8 @@ fn is_kafka_unset(config: &Config, file: Option<&Path>) -> bool {
         let source = matches.subcommand_matches("server").and_then(|it| it.value_source("kafka"));
         source.is_some_and(|source| source != ValueSource::DefaultValue)
     });
-    let table = file.and_then(|path| toml::from_str(&textfile::read(path).ok()?).ok());
-    let in_file = table.is_some_and(|table: toml::Table| table.contains_key("kafka"));
+    let file = file.and_then(|path| SettingsFile::read(path, &textfile::read(path).ok()?).ok());
+    let in_file = file.is_some_and(|file| file.names().iter().any(|name| name == "kafka"));
     let is_default = config.kafka == Config::default().kafka && config.advertise_kafka.is_empty();
     is_default && !in_arguments && !in_file
 }

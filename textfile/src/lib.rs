@@ -17,11 +17,13 @@
 
 mod binary;
 mod encoding;
+mod spaces;
 pub mod stream;
 mod syntax;
 
 pub use binary::BinaryFormat;
 pub use encoding::{Encoding, has_byte_order_mark};
+pub use spaces::normalize_toml_spaces;
 pub use syntax::Syntax;
 
 use std::fs::File;

@@ -16,6 +16,7 @@ impl SettingsFile {
     /// Parses a configuration file. Errors for unknown keys and invalid values include the line
     /// number.
     pub fn read(path: &Path, text: &str) -> Result<Self, ConfigError> {
+        let text = &textfile::normalize_toml_spaces(text);
         let error_at = |byte: usize, reason: &str| {
             let place = format!("{}:{}", path.display(), line_of(text, byte));
             ConfigError(match Syntax::guess(text) {
@@ -102,6 +103,12 @@ mod tests {
 
     fn read_error(text: &str) -> String {
         read(text).unwrap_err().0
+    }
+
+    #[test]
+    fn a_no_break_space_is_kept_only_in_a_string() {
+        assert_eq!(read("data\u{a0}=\u{a0}'a\u{a0}b'").unwrap().0["data"], ["a\u{a0}b"]);
+        assert!(read_error("\u{a0}\u{a0}\u{a0}\nx=1\n").starts_with("ottla.toml:2:"));
     }
 
     #[test]
