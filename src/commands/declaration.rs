@@ -32,6 +32,12 @@ use server::config::{LIVE, check_live, plain_value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+/// The broker setting with the partition count of topics that specify none.
+const DEFAULT_PARTITIONS: &str = "new-topic-partitions";
+
+/// The contents of a file, whose topics may omit their partition count and replication factor.
+type Desired = Declaration<Option<u32>>;
+
 /// Flags of `ottla cluster export`.
 #[derive(Debug, Args)]
 pub(crate) struct ExportArgs {
@@ -120,6 +126,7 @@ pub(crate) async fn apply(
     let mut desired = file::read(&args.file)?;
     let current = Declaration::read(client, !desired.offsets.is_empty()).await?;
     keep_unlisted_topic_settings(&current, &mut desired, args.prune);
+    default_partition_counts(&current, &mut desired, client).await?;
     let differences = diff(&current, &desired, args.prune)?;
     validate::Plan { current: &current, desired: &desired, differences: &differences }
         .validate(client, args.dry_run, output)
@@ -160,13 +167,33 @@ pub(crate) async fn apply(
 
 /// Adds the topic settings that the file does not mention. A reset of retention or compaction would
 /// delete records. Even `prune` keeps those of the registry, whose schemas would expire.
-fn keep_unlisted_topic_settings(current: &Declaration, desired: &mut Declaration, prune: bool) {
+fn keep_unlisted_topic_settings(current: &Declaration, desired: &mut Desired, prune: bool) {
     let topics = desired.topics.iter_mut().filter(|(name, _)| !prune || *name == REGISTRY_TOPIC);
     for (name, topic) in topics {
         for (setting, value) in current.topics.get(name).into_iter().flat_map(|it| &it.config) {
             topic.config.entry(setting.clone()).or_insert_with(|| value.clone());
         }
     }
+}
+
+/// Sets the omitted partition counts of new topics, because offsets are validated against them. An
+/// omitted replication factor is left to the controller, which also counts unregistered brokers.
+async fn default_partition_counts(
+    current: &Declaration,
+    desired: &mut Desired,
+    client: &Client,
+) -> Result<(), Failure> {
+    let settings = client.cluster_config().await?;
+    let in_cluster = settings.iter().find(|it| it.name == DEFAULT_PARTITIONS).map(|it| &it.value);
+    let default = desired.settings.get(DEFAULT_PARTITIONS).or(in_cluster);
+    // Validation reports an invalid setting.
+    let default = default.and_then(|text| text.parse().ok());
+    for (name, topic) in &mut desired.topics {
+        if topic.partitions.is_none() && !current.topics.contains_key(name) {
+            topic.partitions = if name == REGISTRY_TOPIC { Some(1) } else { default };
+        }
+    }
+    Ok(())
 }
 
 /// Returns the confirmation prompt for lowering replication factors, or `None` if no topic loses
@@ -249,11 +276,7 @@ async fn apply_step(step: &ApplyStep, client: &Client) -> Result<(), Failure> {
     Ok(())
 }
 
-fn diff(
-    current: &Declaration,
-    desired: &Declaration,
-    prune: bool,
-) -> Result<Vec<Difference>, Failure> {
+fn diff(current: &Declaration, desired: &Desired, prune: bool) -> Result<Vec<Difference>, Failure> {
     let mut differences = Vec::new();
     let mut add = |change: String, step: ApplyStep| differences.push(Difference { change, step });
     for (name, topic) in &desired.topics {
@@ -273,7 +296,7 @@ fn diff(
         }
     }
     let [current_acls, desired_acls] =
-        [current, desired].map(|it| it.access_rules.iter().collect::<BTreeSet<_>>());
+        [&current.access_rules, &desired.access_rules].map(BTreeSet::from_iter);
     let added: Vec<AccessRule> = desired_acls.difference(&current_acls).copied().cloned().collect();
     let remove: Vec<AccessRule> =
         current_acls.difference(&desired_acls).filter(|_| prune).copied().cloned().collect();
@@ -367,37 +390,40 @@ fn diff_settings(
 fn diff_topic(
     name: &TopicName,
     current: Option<&TopicDeclaration>,
-    desired: &TopicDeclaration,
+    desired: &TopicDeclaration<Option<u32>>,
     add: &mut impl FnMut(String, ApplyStep),
 ) {
     let TopicDeclaration { partitions, replication_factor, config } = desired;
     let Some(current) = current else {
         let new_topic = NewTopic {
-            partitions: Some(*partitions),
-            replication_factor: Some(*replication_factor),
+            partitions: *partitions,
+            replication_factor: *replication_factor,
             config: config.clone(),
         };
         let change = format!(
             "+ topic {name}: {}, {}",
-            pluralize(*partitions, "partition"),
-            pluralize(*replication_factor, "replica")
+            partitions.map_or("default partition count".into(), |it| pluralize(it, "partition")),
+            replication_factor
+                .map_or("default replication factor".into(), |it| pluralize(it, "replica"))
         );
         return add(change, ApplyStep::Create(name.clone(), new_topic));
     };
     let previous = current.partitions;
-    if *partitions > previous {
+    let partitions = partitions.unwrap_or(previous);
+    if partitions > previous {
         let change = format!("~ topic {name}: from {previous} to {partitions} partitions");
-        add(change, ApplyStep::AddPartitions(name.clone(), *partitions));
-    } else if *partitions < previous {
+        add(change, ApplyStep::AddPartitions(name.clone(), partitions));
+    } else if partitions < previous {
         let change =
             format!("! topic {name} has {previous} partitions: the count cannot be reduced");
         add(change, ApplyStep::Manual);
     }
-    if *replication_factor != current.replication_factor {
+    let replication_factor = replication_factor.unwrap_or(current.replication_factor);
+    if replication_factor != current.replication_factor {
         let previous = current.replication_factor;
         let change =
             format!("~ topic {name}: replication factor from {previous} to {replication_factor}");
-        add(change, ApplyStep::SetReplicationFactor(name.clone(), *replication_factor));
+        add(change, ApplyStep::SetReplicationFactor(name.clone(), replication_factor));
     }
     let changes = setting_changes(&current.config, config);
     for change in setting_lines(name, &current.config, &changes) {
@@ -411,7 +437,7 @@ fn diff_topic(
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Declaration {
+    fn parse<T: serde::de::DeserializeOwned>(text: &str) -> T {
         toml::from_str(text).unwrap()
     }
 
@@ -429,8 +455,17 @@ mod tests {
              [offsets.g.orders]\n0 = 7\n"
         );
         assert_eq!(changes(&full, &full, true), [""; 0]);
-        let text = toml::to_string(&parse(&full)).unwrap();
-        assert_eq!(parse(&text), parse(&full), "{text}");
+        let text = toml::to_string(&parse::<Declaration>(&full)).unwrap();
+        assert_eq!(parse::<Desired>(&text), parse(&full), "{text}");
+    }
+
+    #[test]
+    fn an_omitted_count_never_changes_an_existing_topic() {
+        assert_eq!(changes(ORDERS, "[topics.orders]", true), [""; 0]);
+        assert_eq!(
+            changes(ORDERS, "[topics.orders]\npartitions = 4", true),
+            ["~ topic orders: from 3 to 4 partitions"]
+        );
     }
 
     #[test]
@@ -464,15 +499,13 @@ mod tests {
             ]
         );
         let reduced = ORDERS.replace("replication_factor = 3", "replication_factor = 1");
-        let current = parse(ORDERS);
-        let reduced = parse(&reduced);
-        let question =
-            replica_reduction_prompt(&diff(&current, &reduced, false).unwrap(), &current);
+        let prompt = |current: &str, desired: &str| {
+            let current = parse(current);
+            replica_reduction_prompt(&diff(&current, &parse(desired), false).unwrap(), &current)
+        };
+        let question = prompt(ORDERS, &reduced);
         assert_eq!(question.unwrap(), "topic orders: replication factor from 3 to 1. Continue?");
-        assert_eq!(
-            replica_reduction_prompt(&diff(&reduced, &current, false).unwrap(), &reduced),
-            None
-        );
+        assert_eq!(prompt(&reduced, ORDERS), None);
         let reduced = ORDERS.replace("partitions = 3", "partitions = 2");
         assert!(changes(ORDERS, &reduced, false)[0].starts_with("! topic orders has 3 partitions"));
         let setting = "[settings]\nlog-level = \"warn\"\n";

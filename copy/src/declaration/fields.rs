@@ -5,7 +5,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 use server_core::config::{plain_value, units};
-use server_core::security::Rule;
+use server_core::security::rule::{CLUSTER, Operation, Permission, ResourceKind, Rule};
 use std::collections::BTreeMap;
 
 /// Deserializes settings as the text that the cluster expects.
@@ -47,12 +47,40 @@ fn setting_text(value: Value) -> Option<String> {
     }
 }
 
+/// An ACL that may omit the fields that `ottla acl allow` does not require.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DeclaredRule {
+    principal: String,
+    host: Option<String>,
+    permission: Permission,
+    operation: Operation,
+    resource: ResourceKind,
+    name: Option<String>,
+    is_prefix: Option<bool>,
+}
+
+impl DeclaredRule {
+    fn with_defaults<E: serde::de::Error>(self) -> Result<Rule, E> {
+        let Self { principal, host, permission, operation, resource, name, is_prefix } = self;
+        let host = host.unwrap_or_else(|| "*".to_owned());
+        let name = name.or_else(|| (resource == ResourceKind::Cluster).then(|| CLUSTER.to_owned()));
+        let name = name.ok_or_else(|| E::missing_field("name"))?;
+        // As a literal name, `orders-*` would make a denial match nothing.
+        let prefix = name.strip_suffix('*').filter(|it| is_prefix.is_none() && !it.is_empty());
+        let is_prefix = is_prefix.unwrap_or(prefix.is_some());
+        let name = prefix.unwrap_or(&name).to_owned();
+        Ok(Rule { principal, host, permission, operation, resource, name, is_prefix })
+    }
+}
+
 /// Deserializes ACLs, and rejects unknown fields. An ACL with an ignored `pattern_type` would match
 /// other resources than intended.
 pub(super) fn access_rules<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<AccessRule>, D::Error> {
-    let rules = Vec::<Rule>::deserialize(deserializer)?;
+    let rules = Vec::deserialize(deserializer)?.into_iter().map(DeclaredRule::with_defaults);
+    let rules: Vec<Rule> = rules.collect::<Result<_, D::Error>>()?;
     serde_json::to_value(rules).and_then(serde_json::from_value).map_err(D::Error::custom)
 }
 

@@ -19,12 +19,12 @@ use protocol::{PartitionId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The declared configuration of a cluster.
+/// The declared configuration of a cluster. `Count` is optional in a file that a user has written.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Declaration {
+pub struct Declaration<Count = u32> {
     /// The topics, by name.
-    pub topics: BTreeMap<String, TopicDeclaration>,
+    pub topics: BTreeMap<String, TopicDeclaration<Count>>,
     /// The queues, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub queues: BTreeMap<String, QueueDeclaration>,
@@ -54,11 +54,11 @@ pub type ByPartition<T> = BTreeMap<String, BTreeMap<String, BTreeMap<String, T>>
 /// The partition count, replication factor and settings of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct TopicDeclaration {
+pub struct TopicDeclaration<Count = u32> {
     /// The number of partitions.
-    pub partitions: u32,
+    pub partitions: Count,
     /// The number of replicas of each partition.
-    pub replication_factor: u32,
+    pub replication_factor: Count,
     /// The settings that differ from the default.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(deserialize_with = "fields::settings")]
@@ -160,7 +160,9 @@ impl Declaration {
         self.quotas = client.quotas().await?;
         Ok(())
     }
+}
 
+impl<Count> Declaration<Count> {
     /// Returns the commits of each group.
     pub fn commits(&self) -> Result<BTreeMap<&str, Vec<Commit>>, Error> {
         let mut commits: BTreeMap<&str, Vec<Commit>> = BTreeMap::new();

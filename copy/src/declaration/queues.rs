@@ -52,6 +52,18 @@ fn settings<'de, D: Deserializer<'de>>(
     Ok(settings)
 }
 
+impl<Count> Declaration<Count> {
+    /// Returns the queues with their start offsets.
+    pub fn source_queues(&self) -> Result<BTreeMap<String, SourceQueue>, Error> {
+        let convert = |(name, queue): (&String, &QueueDeclaration)| {
+            let invalid =
+                |reason| Error::new(ErrorKind::InvalidInput, format!("queue {name}: {reason}"));
+            queue.to_source().map(|queue| (name.clone(), queue)).map_err(invalid)
+        };
+        self.queues.iter().map(convert).collect()
+    }
+}
+
 impl Declaration {
     /// Adds the queues that read these topics, and those without topics.
     pub(crate) fn add_queues(&mut self, topics: &[InventoryTopic], queues: &ClusterQueues) {
@@ -85,16 +97,6 @@ impl Declaration {
             }
         }
         missing
-    }
-
-    /// Returns the queues with their start offsets.
-    pub fn source_queues(&self) -> Result<BTreeMap<String, SourceQueue>, Error> {
-        let convert = |(name, queue): (&String, &QueueDeclaration)| {
-            let invalid =
-                |reason| Error::new(ErrorKind::InvalidInput, format!("queue {name}: {reason}"));
-            queue.to_source().map(|queue| (name.clone(), queue)).map_err(invalid)
-        };
-        self.queues.iter().map(convert).collect()
     }
 }
 

@@ -1,14 +1,15 @@
 //! Detects a declaration that would leave its caller unable to restore the ACLs.
 
+use super::Desired;
 use crate::cli::failure::Failure;
 use client::{AccessRule, Client};
-use copy::declaration::Declaration;
+use copy::declaration::{Declaration, UserDeclaration};
 use std::collections::BTreeSet;
 
 /// Returns the caller's name if `desired` restricts its permission to change ACLs.
 pub(super) async fn locked_out_caller(
     current: &Declaration,
-    desired: &Declaration,
+    desired: &Desired,
     prune: bool,
     client: &Client,
 ) -> Result<Option<String>, Failure> {
@@ -24,12 +25,12 @@ pub(super) async fn locked_out_caller(
 }
 
 /// The caller does not know which address the brokers see, so the loss of any host counts.
-fn is_locked_out(name: &str, current: &Declaration, desired: &Declaration, prune: bool) -> bool {
-    let before = Access::of(name, current, &current.access_rules);
+fn is_locked_out(name: &str, current: &Declaration, desired: &Desired, prune: bool) -> bool {
+    let before = Access::of(name, current.users.get(name), &current.access_rules);
     // A user that the file omits stays unchanged.
-    let users = if desired.users.contains_key(name) { desired } else { current };
+    let user = desired.users.get(name).or(current.users.get(name));
     let kept = current.access_rules.iter().filter(|_| !prune);
-    let after = Access::of(name, users, desired.access_rules.iter().chain(kept));
+    let after = Access::of(name, user, desired.access_rules.iter().chain(kept));
     let is_narrower = !after.allowed.contains("*") && !before.allowed.is_subset(&after.allowed);
     !before.allowed.is_empty() && (is_narrower || !after.denied.is_subset(&before.denied))
 }
@@ -44,11 +45,10 @@ struct Access<'a> {
 impl<'a> Access<'a> {
     fn of(
         name: &str,
-        state: &Declaration,
+        user: Option<&UserDeclaration>,
         rules: impl IntoIterator<Item = &'a AccessRule>,
     ) -> Self {
         let mut access = Self::default();
-        let user = state.users.get(name);
         if user.is_some_and(|user| user.admin) {
             access.allowed.insert("*");
             return access;

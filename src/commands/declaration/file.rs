@@ -1,13 +1,13 @@
 //! Parses the file of `ottla cluster apply`, which is TOML or JSON.
 
-use super::Declaration;
+use super::Desired;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use std::path::Path;
 use textfile::Syntax;
 
 /// Reads a declaration from a file, or from standard input if `path` is `-`.
-pub(super) fn read(path: &Path) -> Result<Declaration, Failure> {
+pub(super) fn read(path: &Path) -> Result<Desired, Failure> {
     let text = textfile::read_or_stdin(path).map_err(|error| Failure::file(path, &error))?;
     parse(&text).map_err(|reason| {
         Failure::new(Exit::Usage, format!("{}: {}", path.display(), reason.trim_end()))
@@ -15,7 +15,8 @@ pub(super) fn read(path: &Path) -> Result<Declaration, Failure> {
     })
 }
 
-fn parse(text: &str) -> Result<Declaration, String> {
+fn parse(text: &str) -> Result<Desired, String> {
+    let text = &textfile::normalize_toml_spaces(text);
     if text.trim_start().starts_with('{') {
         return serde_json::from_str(text).map_err(|error| error.to_string());
     }
@@ -75,6 +76,25 @@ mod tests {
             parse(&text).unwrap()
         };
         assert_eq!(file(["'7d'", "'2s'", "'10MB'"]), file(["604800000", "2000", "10000000"]));
+    }
+
+    #[test]
+    fn an_acl_has_the_defaults_of_the_command() {
+        let acl = |fields: &str| {
+            let required = "principal = 'User:a', permission = 'deny', operation = 'all'";
+            parse(&format!("access_rules = [{{ {required}, resource = {fields} }}]"))
+        };
+        for (fields, name, is_prefix) in [
+            ("'topic', name = 'a'", "a", false),
+            ("'topic', name = '*'", "*", false),
+            ("'topic', name = 'a-*'", "a-", true),
+            ("'group', name = 'a-*', is_prefix = false", "a-*", false),
+            ("'cluster'", "kafka-cluster", false),
+        ] {
+            let rule = acl(fields).unwrap().access_rules.remove(0);
+            assert_eq!((&*rule.host, &*rule.name, rule.is_prefix), ("*", name, is_prefix));
+        }
+        assert!(acl("'topic'").unwrap_err().contains("missing field `name`"));
     }
 
     #[test]

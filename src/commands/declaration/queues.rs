@@ -1,6 +1,6 @@
 //! Compares the queues of a declaration with those of a cluster, and validates the changes.
 
-use super::Declaration;
+use super::{Declaration, Desired};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 /// with `prune`.
 pub(super) fn diff(
     current: &Declaration,
-    desired: &Declaration,
+    desired: &Desired,
     prune: bool,
 ) -> Result<Vec<QueueStep>, Failure> {
     let mut existing = current.source_queues()?;
@@ -53,7 +53,7 @@ pub(super) fn diff(
 pub(super) fn check(
     step: &QueueStep,
     current: &Declaration,
-    desired: &Declaration,
+    desired: &Desired,
     feature_level: u32,
 ) -> Result<(), String> {
     if feature_level < QUEUES_LEVEL {
@@ -63,26 +63,26 @@ pub(super) fn check(
     }
     parse_name(&step.name)?;
     let Some(queue) = desired.queues.get(&step.name) else { return Ok(()) };
-    let topic = |name: &str| {
-        desired
-            .topics
-            .get(name)
-            .or(current.topics.get(name))
-            .ok_or_else(|| format!("there is no topic {name}"))
+    let config = |name: &str| {
+        let existing = current.topics.get(name).map(|it| &it.config);
+        let declared = desired.topics.get(name).map(|it| &it.config);
+        declared.or(existing).ok_or_else(|| format!("there is no topic {name}"))
     };
-    queue.topics.iter().try_for_each(|name| topic(name).map(drop))?;
+    queue.topics.iter().try_for_each(|name| config(name).map(drop))?;
     if let Some(name) = queue.settings()?.dead_letter_topic {
         if queue.topics.contains(name.as_str()) {
             return Err(format!("the dead-letter topic {name} is one of the queue's own topics"));
         }
         if step.spec.overrides.contains_key(names::DEAD_LETTER_TOPIC)
-            && Settings::of(topic(name.as_str())?.config.clone()).cleaning().is_some()
+            && Settings::of(config(name.as_str())?.clone()).cleaning().is_some()
         {
             return Err(format!("the dead-letter topic {name} is compacted"));
         }
     }
     for QueueOffset { topic: name, partition, .. } in &step.spec.offsets {
-        let count = topic(name)?.partitions;
+        let existing = current.topics.get(name).map(|it| it.partitions);
+        let declared = desired.topics.get(name).and_then(|it| it.partitions);
+        let count = declared.or(existing).ok_or_else(|| format!("there is no topic {name}"))?;
         if *partition >= count {
             return Err(format!("topic {name} has no partition {partition}: it has {count}"));
         }
@@ -130,7 +130,7 @@ pub(super) async fn warn_about_removed_topics(
 mod tests {
     use super::*;
 
-    fn parse(queue: &str) -> Declaration {
+    fn parse<T: serde::de::DeserializeOwned>(queue: &str) -> T {
         let shape = "partitions = 1, replication_factor = 1";
         let topics =
             format!("a = {{ {shape} }}\nb = {{ {shape}, config.cleanup.policy = 'compact' }}");
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn settings_are_compared_by_value_and_only_prune_removes_a_topic() {
-        let current = parse(
+        let current: Declaration = parse(
             "topics = ['a', 'b']\nconfig.share.record.lock.duration.ms = 60000\noffsets.a.0 = 7",
         );
         let desired = parse("topics = ['a']\nconfig.lock_ms = '1m'");

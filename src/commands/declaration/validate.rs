@@ -4,7 +4,7 @@
 //! Values are checked with the server's own validators. The cluster is then asked about what only
 //! it knows, such as whether the brokers have room for a new topic.
 
-use super::{ApplyStep, Declaration, Difference, queues, quota_entity};
+use super::{ApplyStep, Declaration, Desired, Difference, queues, quota_entity};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -28,7 +28,7 @@ const PROBLEMS_SHOWN_MAX: usize = 20;
 /// The changes that turn one declaration into another.
 pub(super) struct Plan<'a> {
     pub(super) current: &'a Declaration,
-    pub(super) desired: &'a Declaration,
+    pub(super) desired: &'a Desired,
     pub(super) differences: &'a [Difference],
 }
 
@@ -143,8 +143,8 @@ impl Plan<'_> {
     fn check_commit(&self, commit: &Commit) -> Result<(), String> {
         let topic = commit.at.topic.as_str();
         let partition = commit.at.partition;
-        let declared = [self.current, self.desired].map(|it| it.topics.get(topic));
-        match declared.into_iter().flatten().map(|topic| topic.partitions).max() {
+        let existing = self.current.topics.get(topic).map(|it| it.partitions);
+        match existing.max(self.desired.topics.get(topic).and_then(|it| it.partitions)) {
             Some(count) if partition.0 < count => Ok(()),
             Some(count) => {
                 Err(format!("topic {topic} has no partition {partition}: it has {count}"))
