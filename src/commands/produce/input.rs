@@ -49,6 +49,13 @@ pub(super) struct NullRules {
 type KeyValue<'a> = (Option<Cow<'a, [u8]>>, &'a [u8]);
 
 impl Input {
+    /// Changes the field that keys are taken from, if there is one.
+    pub(super) fn rename_key_field(&mut self, name: String) {
+        if let Self::Text(KeySource::Field(field) | KeySource::JsonField(field), _) = self {
+            *field = name;
+        }
+    }
+
     /// Returns advice if a line seems to come from a tool that this format is not meant for.
     pub(super) fn origin_hint(&self, line: &[u8]) -> Option<String> {
         let origin = Origin::of(line)?;

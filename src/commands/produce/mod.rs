@@ -276,6 +276,9 @@ impl ProduceRunState {
         let deliver_at = self.schedule.delivery_time(now_ms).map(|time| time.to_string());
         chunk.notes.drain(..).for_each(|note| self.tally.add_note(note));
         self.pending.set_unit(unit);
+        if let Some(column) = chunk.key_column.take() {
+            self.input.rename_key_field(column);
+        }
         // Items that were read together share batches, however short the linger period is.
         self.writer.cork();
         for (number, item) in chunk.items() {

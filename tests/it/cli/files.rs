@@ -93,6 +93,8 @@ fn produce_reads_every_format_however_it_was_saved() {
         ",a\n0,b\n",
         "0={\"index\":\"0\",\"a\":\"b\"}\n",
     );
+    let flags = "--input csv --key-field id --types n=number";
+    topic.assert_stores(flags, "ID,N\n1,2\n", "1={\"ID\":\"1\",\"N\":2}\n");
     let joined = saved_forms("\"id\";\"name\"\n1;Zoë\n2;\"a;b\"\n")[1].repeat(2);
     topic.assert_stores("--input csv --key-field id", joined, keyed.repeat(2));
     topic.assert_stores("--input json-values", "[1, [2]]", "=1\n=[2]\n");
@@ -108,7 +110,8 @@ fn produce_reads_every_format_however_it_was_saved() {
         ("", b"Obj\x01\x04\n", "", "Avro"),
         ("--input csv", b"PK\x03\x04\x14\0", "", ".xlsx"),
         ("--input csv", ansi, "", "windows-1252"),
-        ("--input csv --key-field ID", table.as_bytes(), "", "the columns are id, name"),
+        ("--input csv --key-field key", table.as_bytes(), "", "the columns are id, name"),
+        ("--input csv --key-field id", b"ID,Id\n1,2\n", "", r#"could be "ID" or "Id""#),
         ("--input csv --key id", table.as_bytes(), "", "--key-field"),
         ("--input json", table.as_bytes(), "", "--input csv"),
         ("--input json", array.as_bytes(), "", "--input json-values"),
@@ -239,6 +242,22 @@ fn a_declaration_resets_unlisted_topic_settings_only_with_prune() {
     let both = json!({ "retention.ms": "-1", "segment.ms": "5000" });
     assert_eq!(config_after("cluster apply", other), both);
     assert_eq!(config_after("cluster apply --prune", other), json!({ "segment.ms": "5000" }));
+}
+
+#[test]
+fn a_declaration_uses_default_counts_only_for_new_topics() {
+    let demo = start_node();
+    for file in [
+        "[topics.a]\npartitions\u{a0}=\u{a0}3",
+        "[topics.b]\n[settings]\nnew-topic-partitions = 2",
+        "[topics.a]\n[topics.c]\n[topics.t]\n[offsets.g.c]\n1 = 0",
+    ] {
+        assert_eq!(run_with_file(&demo, "cluster apply", file), (0, String::new()));
+    }
+    let topics = demo.json(&["cluster", "export"])["topics"].take();
+    for (name, partitions) in [("a", 3), ("b", 2), ("c", 2), ("t", 1)] {
+        assert_eq!(topics[name], json!({ "partitions": partitions, "replication_factor": 1 }));
+    }
 }
 
 #[test]

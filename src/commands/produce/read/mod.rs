@@ -82,6 +82,8 @@ pub(super) struct Chunk {
     items: Vec<(u64, Range<usize>)>,
     /// What the numbers count.
     pub(super) unit: Unit,
+    /// The header's spelling of `--key-field`, if the header was read with this chunk.
+    pub(super) key_column: Option<String>,
     /// Remarks on the input, for the user.
     pub(super) notes: Vec<String>,
     /// How the input ended, if this is the last chunk.

@@ -13,7 +13,7 @@ use csv::{ByteRecord, ReaderBuilder, Terminator};
 use protocol::canonical;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead as _, BufReader, Read as _};
 use textfile::stream::{PEEK_BYTES_MAX, Stream};
 
@@ -110,7 +110,7 @@ pub(super) fn read(stream: Stream, args: &CsvArgs, sink: &Sink) -> Result<(), Fa
     let skipped: Vec<ByteRecord> = skipped.flatten().collect();
 
     let names: Vec<&str> = args.columns.iter().map(String::as_str).collect();
-    let mut table = (!has_header).then(|| Table::new(&names, args)).transpose()?;
+    let mut table = (!has_header).then(|| Table::new(&names, args, sink)).transpose()?;
     let mut row = ByteRecord::new();
     let mut object = Vec::new();
     let mut has_repeated_header = false;
@@ -130,7 +130,7 @@ pub(super) fn read(stream: Stream, args: &CsvArgs, sink: &Sink) -> Result<(), Fa
         match &table {
             _ if cells.iter().all(|cell| cell.trim().is_empty()) => {}
             _ if is_file_start && is_preamble() => {}
-            None => table = Some(Table::new(&cells, args)?),
+            None => table = Some(Table::new(&cells, args, sink)?),
             Some(table) if has_header && table.is_header(&cells, is_file_start) => {
                 is_file_start = false;
                 if !std::mem::replace(&mut has_repeated_header, true) {
@@ -232,7 +232,7 @@ struct Column {
 }
 
 impl<'a> Table<'a> {
-    fn new(header: &[&str], args: &'a CsvArgs) -> Result<Self, Failure> {
+    fn new(header: &[&str], args: &'a CsvArgs, sink: &Sink) -> Result<Self, Failure> {
         let mut names: Vec<&str> = header.iter().map(|name| name.trim()).collect();
         names.truncate(names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1));
         let mut distinct = BTreeSet::new();
@@ -245,12 +245,12 @@ impl<'a> Table<'a> {
             *name = index_name.as_str();
             distinct.insert(*name);
         }
-        let mut selected = args.types.iter().map(|(name, _)| name).chain(&args.key_column);
-        if let Some(name) = selected.find(|name| !distinct.contains(name.as_str())) {
-            return Err(invalid(format!("there is no column {name:?}")).hint(format!(
-                "the columns are {}; if that is a title, pass --skip-lines",
-                excerpt(&names.join(", "))
-            )));
+        let mut types = BTreeMap::new();
+        for (name, json_type) in &args.types {
+            types.insert(find_column(&names, name)?, *json_type);
+        }
+        if let Some(name) = &args.key_column {
+            sink.chunk.borrow_mut().key_column = Some(find_column(&names, name)?.to_owned());
         }
         if let Some(key) = args.fixed_key.as_deref().filter(|key| distinct.contains(key)) {
             return Err(invalid(format!(
@@ -258,13 +258,10 @@ impl<'a> Table<'a> {
             ))
             .hint("take the key from that column with --key-field"));
         }
-        let column = |(position, name): (usize, &str)| {
-            let json_type = args.types.iter().rfind(|(typed, _)| typed == name);
-            Column {
-                name: name.to_owned(),
-                json_type: json_type.map_or(ColumnType::String, |it| it.1),
-                is_index: position < index_names.len(),
-            }
+        let column = |(position, name): (usize, &str)| Column {
+            name: name.to_owned(),
+            json_type: types.get(name).copied().unwrap_or(ColumnType::String),
+            is_index: position < index_names.len(),
         };
         Ok(Self { columns: names.into_iter().enumerate().map(column).collect(), args })
     }
@@ -392,6 +389,29 @@ impl<'a> Table<'a> {
                 is_json(cell).then(|| canonical::canonicalize(cell).ok()).flatten().ok_or("JSON")
             }
         }
+    }
+}
+
+/// Returns the column that a flag names: the exact match, or else the only one that differs in case
+/// or spacing.
+fn find_column<'a>(names: &[&'a str], wanted: &str) -> Result<&'a str, Failure> {
+    let columns = || names.iter().copied().filter(|name| !name.is_empty());
+    if let Some(exact) = columns().find(|name| *name == wanted) {
+        return Ok(exact);
+    }
+    let words = |name: &str| name.split_whitespace().map(str::to_lowercase).collect::<Vec<_>>();
+    let mut similar = columns().filter(|name| words(name) == words(wanted));
+    match (similar.next(), similar.next()) {
+        (Some(only), None) => Ok(only),
+        (Some(first), Some(second)) => {
+            let [first, second] = [first, second].map(excerpt);
+            Err(invalid(format!("column {wanted:?} could be {first:?} or {second:?}"))
+                .hint("write the name exactly as in the header"))
+        }
+        (None, _) => Err(invalid(format!("there is no column {wanted:?}")).hint(format!(
+            "the columns are {}; if that is a title, pass --skip-lines",
+            excerpt(&names.join(", "))
+        ))),
     }
 }
 
@@ -527,6 +547,21 @@ mod tests {
         let converted =
             objects("n;s\n-1,5\n", "--types n=number --decimal-comma --allow-short-rows");
         assert_eq!(converted, [r#"{"n":-1.5,"s":null}"#]);
+    }
+
+    #[test]
+    fn a_flag_names_the_exact_column_or_the_only_similar_one() {
+        let names = ["ID", "id", "", "Émis\u{a0}le"];
+        for (wanted, expected) in [
+            ("id", Some("id")),
+            ("ID", Some("ID")),
+            ("émis le", Some("Émis\u{a0}le")),
+            ("Id", None),
+            ("émisle", None),
+            ("", None),
+        ] {
+            assert_eq!(find_column(&names, wanted).ok(), expected, "{wanted}");
+        }
     }
 
     #[test]
