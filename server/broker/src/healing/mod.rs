@@ -4,7 +4,7 @@
 //! [replaced](crate::cluster) after `repair-after-ms`, or waits until an operator accepts the loss.
 
 mod metadata;
-mod tier;
+pub(crate) mod tier;
 
 pub(crate) use metadata::open_metadata;
 pub(crate) use raft::Verdict;
@@ -175,7 +175,7 @@ impl Healer {
         let heal = || self.router.node().heal(group, &peers, has_records);
         let verdict = heal().await?;
         match self.replicas.local_replica(group) {
-            Some(partition) if tier::fill(self.replicas.store(), &partition).await? => heal().await,
+            Some(partition) if tier::fill(&self.replicas, &partition).await? => heal().await,
             Some(_) | None => Ok(verdict),
         }
     }

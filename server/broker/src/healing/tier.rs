@@ -3,11 +3,14 @@
 //! The tier has no commands and no indexes, so it fills a hole only if it has a batch for each
 //! entry. Any other uploaded hole is read from the tier, and leaves the log with its eviction.
 
+use crate::replicas::Replicas;
 use protocol::batch::RecordBatch;
-use raft::{EntryKind, Header, Index, Offset};
+use raft::{EntryKind, GroupId, Header, Index, Offset};
 use server_core::partition::Partition;
 use server_core::tasks::blocking;
+use server_core::tier::{RemoteTier, Tier};
 use std::io;
+use std::sync::Arc;
 use storage::damage::Hole;
 use storage::{Store, StoredEntry};
 
@@ -15,28 +18,47 @@ use storage::{Store, StoredEntry};
 const HOLE_BYTES_MAX: usize = 16 << 20;
 
 /// Fills the known holes of a replica as far as possible, and returns whether it filled any.
-pub(super) async fn fill(store: &Store, partition: &Partition) -> io::Result<bool> {
+pub(super) async fn fill(replicas: &Replicas, partition: &Partition) -> io::Result<bool> {
     let group = partition.raft_group().id();
     let mut has_filled = false;
     for hole in partition.raft_group().log().known_damage().holes {
         // Only a committed entry is certain to be the one that was uploaded.
         let is_applied = partition.raft_group().watermark().applied >= hole.entries.end.previous();
-        let offsets = hole.offsets.start.get()..hole.offsets.end.get();
-        let batches = partition.uploaded_batches(offsets, HOLE_BYTES_MAX).await;
-        let Some(entries) = batches.filter(|_| is_applied).and_then(|it| to_entries(&hole, it))
-        else {
-            continue;
-        };
-        let store = store.clone();
-        blocking(move || {
-            let mut patch = store.patch(group, hole.segment)?;
-            patch.add(entries)?;
-            patch.finish()
-        })
-        .await??;
-        has_filled = true;
+        let tier = partition.tier().snapshot();
+        if is_applied
+            && let Some(entries) = uploaded_entries(replicas.remote_tier(), &tier, &hole).await
+        {
+            patch(replicas.store(), group, &hole, entries).await?;
+            has_filled = true;
+        }
     }
     Ok(has_filled)
+}
+
+/// Returns the entries of a hole, if the objects of `tier` have a batch for each.
+pub(crate) async fn uploaded_entries(
+    remote: &Arc<RemoteTier>,
+    tier: &Tier,
+    hole: &Hole,
+) -> Option<Vec<StoredEntry>> {
+    let offsets = hole.offsets.start.get()..hole.offsets.end.get();
+    to_entries(hole, remote.batches(tier, offsets, HOLE_BYTES_MAX).await?)
+}
+
+/// Durably writes the entries of a hole.
+pub(crate) async fn patch(
+    store: &Store,
+    group: GroupId,
+    hole: &Hole,
+    entries: Vec<StoredEntry>,
+) -> io::Result<()> {
+    let (store, segment) = (store.clone(), hole.segment);
+    blocking(move || {
+        let mut patch = store.patch(group, segment)?;
+        patch.add(entries)?;
+        patch.finish()
+    })
+    .await?
 }
 
 /// Returns the entries of a hole, if `batches` are exactly those.

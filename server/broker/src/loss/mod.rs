@@ -3,6 +3,7 @@
 //! ```text
 //!   watch    ── names each loss, and opens a replica that can run despite it
 //!   request  ── a discard: finds the replica that performs it, or passes it to the tier
+//!   salvage  ── first saves the records that only the manifest of the tier lists
 //!   replace  ── writes the stand-ins on that replica; the others heal from it
 //!   receipts ── the durable record by which a discard is repeated and finished
 //!   settle   ── has the leader replicate its state afterwards
@@ -12,6 +13,7 @@ mod calls;
 mod receipts;
 mod replace;
 mod request;
+mod salvage;
 mod settle;
 mod watch;
 

@@ -3,6 +3,7 @@
 use super::Losses;
 use super::calls::{AcceptedLoss, Discard, DiscardEntries, HealAt};
 use super::receipts::Receipt;
+use super::salvage::salvage;
 use crate::healing::Verdict;
 use crate::routing::{NotServed, Serve, Target, outcome_unknown};
 use futures::future::join_all;
@@ -91,7 +92,7 @@ impl Losses {
         };
         let patching = self.healer.lock().await;
         let replica = self.damaged_replica(group, damage).await;
-        let (planned, replica) = blocking(move || (plan_at(&replica, offset), replica)).await?;
+        let (planned, mut replica) = blocking(move || (plan_at(&replica, offset), replica)).await?;
         let mut planned = planned?;
         if planned.is_empty() {
             return self.earlier_discard(group, offset).await;
@@ -112,18 +113,15 @@ impl Losses {
                 Err(reason) => return Ok(Discard::Refused(format!("{reason}; {FORCE}"))),
             },
         };
-        // Without the other holes, the replica can open and read these from the tier.
-        let uploaded_end = tier.as_ref().map_or(0, |tier| tier.end);
-        let stays = |it: &Planned| {
-            let offsets = &it.filling.offsets;
-            !offsets.is_empty()
-                && offsets.end <= uploaded_end
-                && it.filling.markers.is_empty()
-                && !loses_commands(it)
-        };
-        if !planned.iter().all(stays) {
-            planned.retain(|it| !stays(it));
+        if let Some(manifest) = tier.as_ref().filter(|it| it.is_active && current.is_none()) {
+            let saved = Box::pin(salvage(replica, self.replicas.remote_tier(), manifest)).await?;
+            let plan = move || io::Result::Ok((replan(&saved, &planned)?, saved));
+            (planned, replica) = blocking(plan).await??;
+            if let Err(reason) = check(&planned, is_lost, call) {
+                return Ok(Discard::Refused(reason));
+            }
         }
+        omit_uploaded(&mut planned, tier.as_ref().map_or(0, |tier| tier.end));
         if let Some(uploaded) = protect_uploaded(&mut tier, &planned)
             && !call.ignores_silence
         {
@@ -195,8 +193,31 @@ fn plan_at(replica: &DamagedReplica, offset: u64) -> io::Result<Vec<Planned>> {
     replica.plan(|first| runs.iter().any(|run| run.entries.contains(&first)))
 }
 
+/// Plans the holes of an earlier plan again, as far as they remain.
+fn replan(replica: &DamagedReplica, earlier: &[Planned]) -> io::Result<Vec<Planned>> {
+    replica.plan(|first| earlier.iter().any(|it| it.filling.entries.start == first))
+}
+
+/// Removes the uploaded holes from a plan that has others. Without those others, the replica can
+/// open and read these from the tier.
+fn omit_uploaded(planned: &mut Vec<Planned>, uploaded_end: u64) {
+    let stays = |it: &Planned| {
+        let offsets = &it.filling.offsets;
+        !offsets.is_empty()
+            && offsets.end <= uploaded_end
+            && it.filling.markers.is_empty()
+            && !loses_commands(it)
+    };
+    if !planned.iter().all(stays) {
+        planned.retain(|it| !stays(it));
+    }
+}
+
 /// Returns the reason to refuse a discard, if there is one.
 fn check(planned: &[Planned], is_lost: bool, call: DiscardEntries) -> Result<(), String> {
+    if planned.is_empty() {
+        return Err("the records were restored from the tier, so nothing is discarded".to_owned());
+    }
     if !is_lost && !call.ignores_silence {
         return Err(format!(
             "the damaged entries may be intact on a replica or in a tier that could not be read; {FORCE}"
@@ -298,10 +319,9 @@ fn write(
         return Err(io::Error::other("the damage has changed"));
     }
     if replica.damage.tail.is_some() && planned.iter().any(|it| it.filling.is_tail()) {
-        let firsts: Vec<_> = planned.iter().map(|it| it.filling.entries.start).collect();
         store.skip_lost_tail(group, SKIPPED_OFFSETS)?;
         replica.damage = store.damage(group)?;
-        planned = replica.plan(|first| firsts.contains(&first))?;
+        planned = replan(&replica, &planned)?;
     }
     let (loss, used) =
         consequences(&planned, tier.map_or(0, |tier| tier.evicted), replica.has_queues);

@@ -134,30 +134,6 @@ impl Partition {
         Ok(stored)
     }
 
-    /// Returns the uploaded batches of a range of offsets, evicted or not. Returns `None` unless
-    /// all of them can be read now, and fit in `bytes_max`.
-    #[doc(hidden)]
-    pub async fn uploaded_batches(
-        &self,
-        offsets: Range<u64>,
-        bytes_max: usize,
-    ) -> Option<Vec<RecordBatch>> {
-        let tier = self.tier().snapshot();
-        let mut batches = Vec::new();
-        let mut room = bytes_max;
-        let mut next = offsets.start;
-        while next < offsets.end {
-            let block = self.load(&tier, next).await.ok().filter(|it| it.source.is_some())?;
-            let is_wanted = |batch: &&RecordBatch| end_offset(batch).get() <= offsets.end;
-            for batch in block.batches_from(next).iter().take_while(is_wanted) {
-                room = room.checked_sub(batch.bytes().len())?;
-                batches.push(detach(batch));
-            }
-            next = block.end;
-        }
-        Some(batches)
-    }
-
     /// Counts the records among offsets below the local start.
     pub(super) async fn count_remote(
         &self,

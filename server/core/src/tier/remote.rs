@@ -3,7 +3,7 @@
 
 use super::downloads::{Downloads, WAIT_MAX};
 use super::format::{Block, ObjectIndex, length};
-use super::state::{Object, Tier};
+use super::state::{Object, Piece, Tier};
 use super::store::{ObjectError, ObjectStore, StoreError, StoreResult};
 use crate::tasks::{Tasks, blocking};
 use bytes::Bytes;
@@ -272,6 +272,47 @@ impl RemoteTier {
             self.read_verified(&path, range, crc).await?;
         }
         Ok(())
+    }
+
+    /// Returns the uploaded batches of a range of offsets, evicted or not. Returns `None` unless
+    /// all of them can be read now, and fit in `bytes_max`. Needs no running replica.
+    pub async fn batches(
+        self: &Arc<Self>,
+        tier: &Tier,
+        offsets: Range<u64>,
+        bytes_max: usize,
+    ) -> Option<Vec<RecordBatch>> {
+        let mut batches = Vec::new();
+        let mut room = bytes_max;
+        let mut next = offsets.start;
+        while next < offsets.end {
+            let (end, block) = timeout(WAIT_MAX, self.block_at(tier, next)).await.ok()??;
+            for batch in
+                block.iter().filter(|it| offsets.contains(&it.base_offset().cast_unsigned()))
+            {
+                room = room.checked_sub(batch.bytes().len())?;
+                batches.push(batch.clone());
+            }
+            next = end;
+        }
+        Some(batches)
+    }
+
+    /// Returns the end offset and the batches of the block that contains an offset.
+    async fn block_at(
+        self: &Arc<Self>,
+        tier: &Tier,
+        offset: u64,
+    ) -> Option<(u64, Arc<Vec<RecordBatch>>)> {
+        let Piece::Object(mut object) = tier.piece_at(offset) else { return None };
+        if object.page.is_some() {
+            let objects = self.page(&tier.path_of(&object), &object).await.ok()?;
+            object = *objects.iter().find(|it| offset < it.name.next)?;
+        }
+        let path = tier.path_of(&object);
+        let index = self.index(&path, &object).await.ok()?;
+        let block = index.blocks_from(offset).first()?;
+        Some((block.offsets.end, self.block(&path, block).await.ok()?))
     }
 
     /// Returns the objects of a page.

@@ -115,6 +115,12 @@ impl DamagedReplica {
         Ok(planned)
     }
 
+    /// Returns the index after the last entry that the replica is known to have applied.
+    pub fn applied_end(&self) -> io::Result<Index> {
+        let stored = self.states_around(&(u64::MAX..u64::MAX))?.0.next_index;
+        Ok(self.running.as_ref().map_or(stored, |it| it.next_index.max(stored)))
+    }
+
     /// Returns whether the replica can run without its lost entries.
     pub fn can_pass_over(&self) -> io::Result<bool> {
         let applied = self.states_around(&(u64::MAX..u64::MAX))?.0.next_index.get();
