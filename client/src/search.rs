@@ -30,7 +30,8 @@ const LINE_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// The conditions of a search. A record matches if it meets all conditions that are set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SearchFilter {
-    /// Text that the key or the value must contain. The comparison is case-sensitive.
+    /// Text that the key or the value must contain. The comparison is case-sensitive, except after
+    /// [`Search::ignore_case`].
     pub contains: Option<String>,
     /// The exact key.
     pub key: Option<String>,
@@ -61,6 +62,7 @@ pub struct Search {
     client: Client,
     topic: TopicName,
     filter: SearchFilter,
+    ignores_case: bool,
     /// The offsets that remain to be scanned. The start of a range passes its end if the broker
     /// scans further.
     ranges: BTreeMap<PartitionId, Range<u64>>,
@@ -120,6 +122,7 @@ impl Client {
             client: self.clone(),
             topic: topic.clone(),
             filter,
+            ignores_case: false,
             ranges,
             response: None,
             undecoded_records: 0,
@@ -128,6 +131,15 @@ impl Client {
 }
 
 impl Search {
+    /// Ignores case in the text, the key, and the values of the header and the JSON field. A broker
+    /// of release 0.5.0 or earlier rejects such a search.
+    #[must_use]
+    pub fn ignore_case(mut self) -> Self {
+        self.ignores_case = true;
+        self.response = None;
+        self
+    }
+
     /// Returns the next match or progress report, or `None` when all offsets have been scanned. The
     /// matches of a partition are in offset order.
     ///
@@ -232,6 +244,7 @@ impl Search {
             .into_iter()
             .filter_map(|(name, value)| Some(format!("{name}={}", segment(value.as_ref()?))))
             .chain(decode.then(|| "decode=schema".to_owned()))
+            .chain(self.ignores_case.then(|| "ignore_case=true".to_owned()))
             .chain([format!("max_found={REQUEST_MATCHES_MAX}&offsets={}", offsets.join(","))])
             .collect();
         let isolation = self.client.isolation_parameter();

@@ -39,8 +39,7 @@ pub(crate) struct SearchArgs {
     /// The topic to search
     #[arg(value_parser = topic::parse_name)]
     topic: TopicName,
-    /// Match records whose key or value contains this text; it is case-sensitive and not a regular
-    /// expression
+    /// Match records whose key or value contains this text, which is not a regular expression
     #[arg(required_unless_present_any = ["key", "header", "field"])]
     text: Option<String>,
     /// Match records with exactly this key
@@ -53,6 +52,9 @@ pub(crate) struct SearchArgs {
     /// /customer/id=17
     #[arg(long, value_name = "FIELD=VALUE", value_parser = parse_field)]
     field: Option<String>,
+    /// Ignore case in the text, the key, and the values of --header and --field
+    #[arg(long, short)]
+    ignore_case: bool,
     /// Start position: earliest, N (an offset), -N (the last N records of each partition), or @TIME
     /// (a date, RFC 3339, ms since 1970, or -1h)
     #[arg(long, short, value_name = "WHERE", default_value = "earliest")]
@@ -102,13 +104,16 @@ pub(crate) async fn run(
     let mut held: Vec<HeldPartition> = held.into_iter().flatten().collect();
     held_back::add_causes(client, &mut held).await;
     let total: u64 = ranges.iter().map(|(_, range)| range.end.saturating_sub(range.start)).sum();
-    let SearchArgs { topic, text, key, header, field, num, print, .. } = args;
+    let SearchArgs { topic, text, key, header, field, ignore_case, num, print, .. } = args;
     let filter = SearchFilter { contains: text, key, header, json: field, decode: print.decode };
     let mut search = client.search(&topic, filter, ranges);
+    if ignore_case {
+        search = search.ignore_case();
+    }
     let bar = output.spinner_if_redirected("searching");
     let mut matches = 0;
     while num.is_none_or(|num| matches < num)
-        && let Some(event) = search.next().await.map_err(explain_rejection)?
+        && let Some(event) = search.next().await.map_err(explain)?
     {
         match event {
             SearchEvent::Match(record) => {
@@ -145,6 +150,13 @@ pub(crate) async fn run(
     };
     output.note(format!("no match in {} of topic {topic}{rest}", pluralize(total, "offset")));
     Ok(Exit::Failed)
+}
+
+fn explain(error: Error) -> Failure {
+    if error.to_string().contains("unknown field `ignore_case`") {
+        return Failure::from(error).hint("this node is too old for --ignore-case; upgrade it");
+    }
+    explain_rejection(error)
 }
 
 /// Gives a failure an exit code other than 1, which `ottla search` reserves for a search without a

@@ -30,6 +30,10 @@ fn a_search_prints_the_matching_records_and_exits_like_grep() {
         ("ada", "0 2 3"),
         ("a&b=50%+é", "1"),
         ("--key ada", "0 2"),
+        ("-i ADA", "0 2 3"),
+        ("-i A&B=50%+É", "1"),
+        ("--ignore-case --key Ada", "0 2"),
+        ("-i -H s=WEB", "3"),
         ("id --key ada", "0"),
         ("-H s=web", "3"),
         ("--field user.id=17", "0"),
@@ -48,6 +52,7 @@ fn a_search_prints_the_matching_records_and_exits_like_grep() {
 
     for (args, exit, message) in [
         ("t ADA", 1, "no match in 4 offsets"),
+        ("t -i --field USER.id=17", 1, "no match in 4 offsets"),
         ("t ada -p 0", 1, "no match in 0 offsets"),
         ("t", 2, "required"),
         ("t --field id", 2, "FIELD=VALUE"),

@@ -1,5 +1,6 @@
 //! The filter that selects the records of a search.
 
+use super::caseless::{fold, fold_escaped};
 use memchr::memmem::Finder;
 use protocol::batch::RecordRef;
 use protocol::timestamp;
@@ -28,9 +29,11 @@ pub struct SearchConditions {
 #[derive(Debug)]
 pub struct RecordFilter {
     contains: Option<Finder<'static>>,
-    key: Option<String>,
-    header: Option<(String, Option<String>)>,
-    json: Option<(String, String)>,
+    key: Option<Vec<u8>>,
+    header: Option<(String, Option<Vec<u8>>)>,
+    json: Option<(String, Vec<u8>)>,
+    /// Whether the expected texts are folded, so that those of a record must be too.
+    ignores_case: bool,
     /// The start of the time range, in milliseconds since the Unix epoch.
     pub since: Option<i64>,
     /// The end of the time range, in milliseconds since the Unix epoch.
@@ -59,11 +62,11 @@ impl RecordFilter {
         };
         let json = conditions.json.as_ref().map(|json| {
             let pair = json.split_once('=').filter(|(pointer, _)| pointer.starts_with('/'));
-            let pair = pair.map(|(pointer, value)| (pointer.to_owned(), value.to_owned()));
+            let pair = pair.map(|(pointer, value)| (pointer.to_owned(), value.as_bytes().to_vec()));
             pair.ok_or_else(|| invalid(format!("json {json:?} is not /POINTER=VALUE")))
         });
         let header = conditions.header.as_ref().map(|header| match header.split_once('=') {
-            Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
+            Some((name, value)) => (name.to_owned(), Some(value.as_bytes().to_vec())),
             None => (header.clone(), None),
         });
         Ok(Self {
@@ -71,12 +74,40 @@ impl RecordFilter {
                 .contains
                 .as_ref()
                 .map(|text| Finder::new(text.as_bytes()).into_owned()),
-            key: conditions.key.clone(),
+            key: conditions.key.clone().map(String::into_bytes),
             header,
             json: json.transpose()?,
+            ignores_case: false,
             since: parse_time("since", conditions.since.as_ref())?,
             until: parse_time("until", conditions.until.as_ref())?,
         })
+    }
+
+    /// Ignores case in the text, the key, and the values of the header and the JSON field.
+    #[must_use]
+    pub fn ignore_case(self) -> Self {
+        Self {
+            contains: self.contains.map(|text| Finder::new(&fold(text.needle())).into_owned()),
+            key: self.key.as_deref().map(fold),
+            header: self.header.map(|(name, value)| (name, value.as_deref().map(fold))),
+            json: self.json.map(|(pointer, value)| (pointer, fold(&value))),
+            ignores_case: true,
+            ..self
+        }
+    }
+
+    fn is_equal(&self, expected: &[u8], bytes: Option<&[u8]>) -> bool {
+        bytes
+            .is_some_and(|it| if self.ignores_case { fold(it) == expected } else { it == expected })
+    }
+
+    fn is_contained(&self, text: &Finder<'_>, bytes: &[u8]) -> bool {
+        let is_in = |bytes: &[u8]| text.find(bytes).is_some();
+        if self.ignores_case {
+            is_in(&fold(bytes)) || fold_escaped(bytes).is_some_and(|folded| is_in(&folded))
+        } else {
+            is_in(bytes)
+        }
     }
 
     /// Returns whether a record matches, using its decoded key and value in place of their bytes.
@@ -85,19 +116,20 @@ impl RecordFilter {
         let key = decoded.key.map(str::as_bytes).or(record.key);
         let value = decoded.value.map(str::as_bytes).or(record.value);
         // A key that decodes to a string also matches without the quotes.
-        let is_key = |expected: &String| {
+        let is_key = |expected: &[u8]| {
             let string = || serde_json::from_str::<String>(decoded.key?).ok();
-            key == Some(expected.as_bytes()) || string().as_ref() == Some(expected)
+            self.is_equal(expected, key)
+                || self.is_equal(expected, string().as_deref().map(str::as_bytes))
         };
         let contains = |finder: &Finder<'_>, bytes: Option<&[u8]>| {
-            bytes.is_some_and(|bytes| finder.find(bytes).is_some())
+            bytes.is_some_and(|bytes| self.is_contained(finder, bytes))
         };
         self.since.is_none_or(|since| record.timestamp >= since)
-            && self.key.as_ref().is_none_or(is_key)
+            && self.key.as_deref().is_none_or(is_key)
             && self.header.as_ref().is_none_or(|(name, value)| {
                 record.headers().any(|(header_name, header_value)| {
                     *header_name == **name
-                        && value.as_ref().is_none_or(|value| header_value == Some(value.as_bytes()))
+                        && value.as_ref().is_none_or(|value| self.is_equal(value, header_value))
                 })
             })
             && self
@@ -111,7 +143,7 @@ impl RecordFilter {
                     Some(text) => text.to_owned(),
                     None => found.to_string(),
                 };
-                found.map(text).as_ref() == Some(expected)
+                self.is_equal(expected, found.map(text).as_deref().map(str::as_bytes))
             })
     }
 }

@@ -6,8 +6,10 @@
 //!   gather        the concurrent reads of one response
 //!   search        a scan of a topic for the records that match a filter
 //!   filter        the conditions of a search
+//!   caseless      the comparison of text without regard to case
 //! ```
 
+mod caseless;
 mod filter;
 mod gather;
 mod long_poll;

@@ -52,6 +52,9 @@ pub(super) struct SearchParams {
     /// `/customer/id=17`.
     #[param(example = "/customer/id=17")]
     json: Option<String>,
+    /// Ignore case, in any script, in `contains`, `key` and the values of `header` and `json`.
+    /// `contains` then also finds characters that are written as Unicode escapes of JSON.
+    ignore_case: Option<bool>,
     /// Match records with this timestamp or a later one: RFC 3339, or milliseconds since the Unix
     /// epoch.
     since: Option<String>,
@@ -142,6 +145,7 @@ pub(super) async fn search(
         key,
         header,
         json,
+        ignore_case,
         since,
         until,
         offsets,
@@ -152,6 +156,7 @@ pub(super) async fn search(
     let isolation = isolation.unwrap_or_default();
     let filter =
         RecordFilter::new(&SearchConditions { contains, key, header, json, since, until })?;
+    let filter = if ignore_case == Some(true) { filter.ignore_case() } else { filter };
     let found_max = max_found.unwrap_or(DEFAULT_MATCHES);
     if found_max == 0 || found_max > MATCHES_MAX {
         let message = format!("max_found {found_max}: must be from 1 to {MATCHES_MAX}");
