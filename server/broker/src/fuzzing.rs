@@ -12,7 +12,8 @@ use super::copies::{CheckClaim, GetMirrors, MirrorSessionHeartbeat};
 use super::groups::{
     BeginPoll, CheckPollDelivery, Commit, CommitForward, CommitReceived, DeleteGroup,
     DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetOffsetsWithStability,
-    GetPositions, GetResets, Join, Leave, ListGroups, MemberHeartbeat, Seek, Subscribe,
+    GetPartitionCommits, GetPositions, GetResets, Join, Leave, ListGroups, MemberHeartbeat, Seek,
+    Subscribe,
 };
 use super::lag::{GetFirstReads, ShareReadStarts};
 use super::limits::GetLimits;
@@ -20,7 +21,7 @@ use super::loss::{DiscardEntries, HealAt, SettleLoss};
 use super::monitor::{GetActivity, GetEvents, GetLagHistory};
 use super::queues::{
     Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetQueueStats,
-    GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
+    GetRecordProgress, GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
 };
 use super::replicas::{
     AppendBatch, AppendKeyed, AppendLetter, ClaimKey, ConfirmFollower, CopyBatches,
@@ -131,6 +132,8 @@ pub const CALLS: &[Row] = &[
     codec::<GetQueueStats>(),
     codec::<GetQueueDetails>(),
     codec::<ListDead>(),
+    codec::<GetRecordProgress>(),
+    codec::<GetPartitionCommits>(),
     codec::<ListJobs>(),
     codec::<MarkJobs>(),
     codec::<CountAtRisk>(),

@@ -14,7 +14,8 @@ use super::copies::{CheckClaim, GetMirrors, MirrorSessionHeartbeat};
 use super::groups::{
     BeginPoll, CheckPollDelivery, Commit, CommitForward, CommitReceived, DeleteGroup,
     DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetOffsetsWithStability,
-    GetPositions, GetResets, Join, Leave, ListGroups, MemberHeartbeat, Seek, Subscribe,
+    GetPartitionCommits, GetPositions, GetResets, Join, Leave, ListGroups, MemberHeartbeat, Seek,
+    Subscribe,
 };
 use super::lag::{GetFirstReads, ShareReadStarts};
 use super::limits::GetLimits;
@@ -22,7 +23,7 @@ use super::loss::{DiscardEntries, HealAt, SettleLoss};
 use super::monitor::{GetActivity, GetEvents, GetLagHistory, Monitor};
 use super::queues::{
     Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetQueueStats,
-    GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
+    GetRecordProgress, GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
 };
 use super::replicas::{
     AppendBatch, AppendKeyed, AppendLetter, ClaimKey, ConfirmFollower, CopyBatches,
@@ -206,6 +207,7 @@ impl PeerService {
             EndPoll::KIND => raw.serve::<EndPoll>(groups).await,
             Seek::KIND => raw.serve::<Seek>(groups).await,
             GetPositions::KIND => raw.serve::<GetPositions>(groups).await,
+            GetPartitionCommits::KIND => raw.serve::<GetPartitionCommits>(groups).await,
             ExportOffsets::KIND => raw.serve::<ExportOffsets>(groups).await,
             CommitForward::KIND => raw.serve::<CommitForward>(groups).await,
             GetHistory::KIND => raw.serve::<GetHistory>(replicas).await,
@@ -232,6 +234,7 @@ impl PeerService {
             Settle::KIND => raw.serve::<Settle>(queues).await,
             Redrive::KIND => raw.serve::<Redrive>(queues).await,
             GetQueueDetails::KIND => raw.serve::<GetQueueDetails>(queues).await,
+            GetRecordProgress::KIND => raw.serve::<GetRecordProgress>(queues).await,
             ListDead::KIND => raw.serve::<ListDead>(queues).await,
             ListJobs::KIND => raw.serve::<ListJobs>(queues).await,
             MarkJobs::KIND => raw.serve::<MarkJobs>(queues).await,

@@ -83,6 +83,7 @@ for (const [route, item] of Object.entries(api.paths)) {
   const path = route.replace('/consumers/{group}', '/consumers/v2').replace(/{(\w+)}/g, (_, name) => String(names[name] ?? 't'))
   if (item.get && !item.get.requestBody) await send(`GET ${path}`)
 }
+await send('GET /v1/topics/t/partitions/0/consumers?offset=0')
 await send('GET /v1/acls/check?user=t&operation=read&resource=topic&name=t')
 await send('GET /v1/permissions?topic=t&group=t&transactional_id=t')
 await send('GET /topics/t/partitions/0/records?offset=0&timeout=0&max_bytes=9999')

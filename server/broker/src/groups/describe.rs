@@ -119,7 +119,7 @@ fn native_members(group: &Group) -> Vec<HostedMember> {
     group.members().map(|(_, member)| (member_view(member), host(member))).collect()
 }
 
-fn classic_members(group: &ClassicGroup) -> Vec<HostedMember> {
+pub(super) fn classic_members(group: &ClassicGroup) -> Vec<HostedMember> {
     // A classic member's host is stored in the format of Java's `InetAddress`.
     let host = |member: &ClassicMember| member.client_host.strip_prefix('/').map(str::to_owned);
     group

@@ -4,7 +4,7 @@
 //!   admin        ── creates, changes, resets and deletes queues
 //!   receive      ── gathers records from all brokers, with a long poll
 //!   settle       ── routes acknowledgements and redrives to their partitions
-//!   describe     ── the counts of all partitions
+//!   describe     ── the counts of all partitions; `record_progress` describes one record
 //!   dead         ── lists dead records
 //!   jobs         ── lists, cancels and hastens scheduled jobs
 //!   risk         ── counts the scheduled jobs that are removed before their time
@@ -36,6 +36,7 @@ mod leader;
 mod letter;
 mod reader;
 mod receive;
+mod record_progress;
 mod risk;
 mod schedule;
 mod search;
@@ -54,6 +55,7 @@ pub(super) use calls::{
 pub use jobs::JobFilter;
 pub use leader::{PendingCommit, QueueLeader};
 pub use receive::Receive;
+pub(super) use record_progress::GetRecordProgress;
 
 use super::cluster::Cluster;
 use super::groups::ConsumerGroups;

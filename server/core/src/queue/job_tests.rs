@@ -67,6 +67,28 @@ impl Log {
 }
 
 #[test]
+fn the_state_of_a_job_does_not_depend_on_whether_it_was_read() {
+    use RecordState::{Cancelled, Finished, InFlight, Scheduled, Waiting};
+    let log = Log(vec![(0, Some(100)), (0, None), (0, Some(100)), (0, Some(100))]);
+    let states = |queue: &Dispatcher| {
+        [0, 1, 2, 3].map(|offset| queue.progress_of(offset, Some(log.arrival(offset)), 0).state)
+    };
+    let mut queue = queue(&[]);
+    log.mark(&mut queue, 2, Mark::Cancelled);
+    log.mark(&mut queue, 3, Mark::Hastened);
+    assert_eq!(states(&queue), [Scheduled, Waiting, Cancelled, Waiting]);
+    log.look_ahead(&mut queue);
+    assert_eq!(states(&queue), [Scheduled, Waiting, Cancelled, Waiting]);
+    log.drain(&mut queue);
+    assert_eq!(states(&queue), [Scheduled, Finished, Cancelled, Finished]);
+    advance(&mut queue, 200);
+    assert_eq!(states(&queue), [Waiting, Finished, Cancelled, Finished]);
+    log.receive(&mut queue);
+    assert_eq!(states(&queue), [InFlight, Finished, Cancelled, Finished]);
+    assert_eq!(queue.progress_of(1, None, 0).state, RecordState::NoRecord);
+}
+
+#[test]
 fn a_new_job_does_not_wait_for_all_due_ones() {
     let mut log = Log((0..5000).map(|it| (0, Some(100 + it * 7919 % 100))).collect());
     let mut queue = queue(&[]);

@@ -34,7 +34,7 @@ mod transfer;
 
 pub use delivery_time::{DeliveryTimeBounds, SCHEDULE_MS_MAX, delivery_time};
 pub use dispatcher::{Arrival, Dispatcher, DyingRecord, Horizon, Next};
-pub use dispatcher::{DEAD_RANGES_MAX, Disposition};
+pub use dispatcher::{DEAD_RANGES_MAX, Disposition, RecordProgress, RecordState};
 pub use jobs::Mark;
 pub use progress::{CopySource, Progress, QueueCommand};
 pub(crate) use progress::{Extensions, JobsByCursor, QueuesCheckpoint};

@@ -29,6 +29,7 @@ mod producers;
 mod queues;
 mod quotas;
 mod raw_record;
+mod record_consumers;
 mod recovery;
 mod redirect;
 mod search;
@@ -101,6 +102,7 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(credentials::import))
         .routes(routes!(tail::tail))
         .routes(routes!(search::search))
+        .routes(routes!(record_consumers::record_consumers))
         .routes(routes!(producers::create))
         .routes(routes!(produce::to_topic, fetch_topic::fetch))
         .routes(routes!(produce::to_partition, fetch::fetch))

@@ -8,7 +8,7 @@
 //!   failures  ── dying and dead records, and redrives
 //!   control   ── cancels scheduled records, or makes them ready before their time
 //!   foresight ── the records that will be read again soon
-//!   counts    ── the number of records in each state
+//!   counts    ── the number of records in each state; `record_state` has that of a single one
 //!   updates   ── the changes to replicate
 //! ```
 //!
@@ -30,6 +30,7 @@ mod delivery;
 mod failures;
 mod foresight;
 mod invariants;
+mod record_state;
 mod updates;
 
 pub use admission::{Arrival, Next};
@@ -38,6 +39,7 @@ pub use delivery::Disposition;
 pub use failures::DEAD_RANGES_MAX;
 pub use failures::DyingRecord;
 pub use foresight::Horizon;
+pub use record_state::{RecordProgress, RecordState};
 
 use super::jobs::Turn;
 use super::progress::{ENTRY_BYTES, Failed, Holder, Progress, STATE_BYTES_MAX, Status, Unfinished};

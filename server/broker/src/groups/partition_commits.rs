@@ -1,0 +1,100 @@
+//! Finds the groups that read a partition, and their committed offsets.
+
+use super::ConsumerGroups;
+use super::coordinator::CoordinatorContext;
+use super::describe::classic_members;
+use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use futures::future::join_all;
+use protocol::TopicPartition;
+use protocol::api::PlaceView;
+use protocol::levels::RECORD_CONSUMERS_LEVEL;
+use serde::{Deserialize, Serialize};
+use server_core::error::{Error, ErrorKind};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+/// The names of groups, each with its committed offset if it has one.
+type Commits = Vec<(String, Option<u64>)>;
+
+/// Requests the commits in a partition from a coordinator. It needs feature level 7.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct GetPartitionCommits {
+    at: TopicPartition,
+    topic_id: Uuid,
+}
+
+/// The commits of a coordinator. Their size is bounded by that of its state.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct PartitionCommits(Commits);
+
+plain_messages!(GetPartitionCommits, PartitionCommits);
+
+impl Call for GetPartitionCommits {
+    type Reply = PartitionCommits;
+    const KIND: u8 = 249;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+}
+
+impl ConsumerGroups {
+    /// Returns the groups that have committed in a partition or are assigned to it, with one entry
+    /// per coordinator. That of an unavailable coordinator is `None`.
+    #[doc(hidden)]
+    pub async fn partition_commits(
+        &self,
+        at: &TopicPartition,
+        topic_id: Uuid,
+        deadline: Instant,
+    ) -> Result<Vec<Option<Commits>>, Error> {
+        self.cluster.check_caught_up()?;
+        self.require_record_consumers()?;
+        let image = self.router.image();
+        let coordinators = image.coordinators();
+        let targets: Vec<_> =
+            coordinators.map(|(name, it)| Target::from_placement(name, it)).collect();
+        let replies = targets.into_iter().map(|target| async move {
+            let call = GetPartitionCommits { at: at.clone(), topic_id };
+            Some(Box::pin(self.router.route(self, &target, call, deadline)).await.ok()?.0)
+        });
+        Ok(join_all(replies).await)
+    }
+
+    pub(crate) fn require_record_consumers(&self) -> Result<(), Error> {
+        let feature = "a list of a record's consumers";
+        let result = self.router.image().require_level(RECORD_CONSUMERS_LEVEL, feature);
+        result.map_err(|message| Error::new(ErrorKind::PolicyViolation, message))
+    }
+}
+
+impl Serve<GetPartitionCommits> for ConsumerGroups {
+    async fn serve(
+        &self,
+        target: &Target,
+        call: GetPartitionCommits,
+        deadline: Instant,
+    ) -> Result<PartitionCommits, NotServed> {
+        let GetPartitionCommits { at, topic_id } = call;
+        let coordinator = self.coordinator(target.group)?;
+        CoordinatorContext { groups: self, coordinator: &coordinator, target, deadline }
+            .confirm_leadership()
+            .await?;
+        let place = PlaceView::from(&at);
+        let image = self.router.image();
+        Ok(PartitionCommits(coordinator.groups.with_groups(|groups| {
+            // The members of a share group belong to a queue, which commits no offsets.
+            let consumers = groups.iter().filter(|(name, ..)| image.queue(name.as_str()).is_err());
+            let rows = consumers.filter_map(|(name, group, offsets)| {
+                let stored = offsets.get(&at).filter(|stored| stored.topic_id == topic_id);
+                let is_reader = stored.is_some()
+                    || group.members().any(|(_, member)| member.owned().contains(&at))
+                    || groups.classic(name).is_ok_and(|classic| {
+                        classic_members(classic).iter().any(|(it, _)| it.assigned.contains(&place))
+                    });
+                is_reader.then(|| (name.to_string(), stored.map(|stored| stored.offset.get())))
+            });
+            rows.collect()
+        })))
+    }
+}

@@ -1,0 +1,87 @@
+//! Reports the progress of several queues with one record.
+
+use super::Queues;
+use super::reader::arrival_of;
+use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use protocol::TopicPartition;
+use protocol::batch::RecordRef;
+use serde::{Deserialize, Serialize};
+use server_core::error::Error;
+use server_core::queue::{Arrival, RecordProgress};
+use std::collections::BTreeMap;
+use tokio::time::Instant;
+
+/// Requests the progress with a record from its partition's leader. It needs feature level 7.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct GetRecordProgress {
+    queues: Vec<String>,
+    offset: u64,
+}
+
+/// The progress by the name of the queue.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct ProgressByQueue(BTreeMap<String, RecordProgress>);
+
+plain_messages!(GetRecordProgress, ProgressByQueue);
+
+impl Call for GetRecordProgress {
+    type Reply = ProgressByQueue;
+    const KIND: u8 = 250;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+}
+
+impl Queues {
+    /// Returns the progress of `queues` with a record. It omits those that were changed meanwhile.
+    #[doc(hidden)]
+    pub async fn record_progress(
+        &self,
+        queues: Vec<String>,
+        at: &TopicPartition,
+        offset: u64,
+        deadline: Instant,
+    ) -> Result<BTreeMap<String, RecordProgress>, Error> {
+        self.groups.require_record_consumers()?;
+        if queues.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let target = self.router.partition(&at.topic, at.partition)?;
+        let call = GetRecordProgress { queues, offset };
+        Ok(Box::pin(self.router.route(self, &target, call, deadline)).await?.0)
+    }
+}
+
+impl Serve<GetRecordProgress> for Queues {
+    async fn serve(
+        &self,
+        target: &Target,
+        call: GetRecordProgress,
+        deadline: Instant,
+    ) -> Result<ProgressByQueue, NotServed> {
+        let GetRecordProgress { queues, offset } = call;
+        let mut leaders = Vec::new();
+        for name in &queues {
+            match self.current_leader(name, target) {
+                Ok(leader) => leaders.push(leader),
+                Err(NotServed::Failed(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let Some(first) = leaders.first() else { return Ok(ProgressByQueue::default()) };
+        // Only the record itself has its delivery time.
+        let stable = first.update(|_, end| (offset < end).then_some(offset)).into_iter().collect();
+        let times = |record: &RecordRef<'_>| Some((record.timestamp, arrival_of(record).due_ms));
+        let found = self.select_at(first, stable, deadline, times).await?.remove(&offset);
+        let record = found.map(|(timestamp, due_ms)| Arrival { key: None, timestamp, due_ms });
+        let image = self.router.image();
+        let rows = leaders.iter().filter_map(|leader| {
+            let (_, partition, topic, _) = image.group(target.group)?;
+            let cursor = image.queue(&leader.queue_name).ok()?.cursor(topic.id, partition.0)?;
+            let progress = leader.update(|it, _| it.progress_of(offset, record, cursor.start));
+            (cursor.id == leader.cursor).then(|| (leader.queue_name.clone(), progress))
+        });
+        Ok(ProgressByQueue(rows.collect()))
+    }
+}
