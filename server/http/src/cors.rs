@@ -52,11 +52,19 @@ const CONSOLE_POLICY: HeaderValue = HeaderValue::from_static(
     "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
 );
+/// The worker that looks for another node. It has no access to the page or to its credentials.
+const PROBE_PATH: &str = "/console/probe.js";
+/// That worker's policy. A list of hosts would disclose the brokers' addresses without a login, and
+/// would lack those that join later.
+const PROBE_POLICY: HeaderValue = HeaderValue::from_static(
+    "default-src 'none'; connect-src 'self' http://*:*/console/standby https://*:*/console/standby",
+);
 
 /// The properties of a request that determine its CORS and browser security handling.
 pub(super) struct BrowserRequest {
     origin: CorsMatch,
-    is_console: bool,
+    /// The content security policy, for a file of the console.
+    policy: Option<HeaderValue>,
 }
 
 /// The result of matching a request's origin against `--cors-origin`.
@@ -81,8 +89,11 @@ impl BrowserRequest {
             None if access.origins.is_empty() => CorsMatch::Off,
             None => CorsMatch::Unlisted,
         };
-        let path = request.uri().path();
-        Self { origin, is_console: path == "/" || path.starts_with(CONSOLE_PREFIX) }
+        let policy = match request.uri().path() {
+            PROBE_PATH => Some(PROBE_POLICY),
+            path => (path == "/" || path.starts_with(CONSOLE_PREFIX)).then_some(CONSOLE_POLICY),
+        };
+        Self { origin, policy }
     }
 
     /// Rejects a request with side effects from an origin that is not allowed.
@@ -140,8 +151,8 @@ impl BrowserRequest {
     pub(super) fn add_headers(self, headers: &mut HeaderMap) {
         headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
         headers.insert(RESOURCE_POLICY, HeaderValue::from_static("same-origin"));
-        if self.is_console {
-            headers.insert(header::CONTENT_SECURITY_POLICY, CONSOLE_POLICY);
+        if let Some(policy) = self.policy {
+            headers.insert(header::CONTENT_SECURITY_POLICY, policy);
             headers.insert(header::X_FRAME_OPTIONS, HeaderValue::from_static("DENY"));
             headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
         }

@@ -109,7 +109,7 @@ pub async fn serve_with_registry(
     let (api, _) = all_routes().split_for_parts();
     let state = HttpState::new(broker, options, registry, shutdown);
     let router = api
-        .merge(console::routes())
+        .merge(console::routes(&state.console, state.broker.clone()))
         .method_not_allowed_fallback(middleware::guard::method_not_allowed)
         .fallback(middleware::guard::not_found)
         .layer(from_fn_with_state(state.clone(), middleware::guard::guard))

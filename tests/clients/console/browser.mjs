@@ -79,7 +79,7 @@ export async function browse(sources) {
                 errors.push(`${page.url()}: ${message.text()}`);
         });
         if (sources) {
-            await page.route('**/console/**', (route) => {
+            await page.route(/\/console\/.*\.(js|css|svg)$/, (route) => {
                 const name = new URL(route.request().url()).pathname.replace('/console/', '');
                 const contentType = TYPES[name.split('.').pop()];
                 return route.fulfill({ contentType, body: readFileSync(join(sources, name)) });

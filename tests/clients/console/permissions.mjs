@@ -20,6 +20,7 @@ export async function restrictedUser(browser, base, adminPassword) {
     const [{ receipt }] = (await asAdmin('POST', 'queues/invoices/receive', { wait_ms: 30_000 })).records;
     await asAdmin('POST', 'queues/invoices/reject', { receipts: [receipt], reason: 'no address' });
     await asAdmin('POST', 'topics/orders-eu/records', { records: [{ value: 'a job', deliver_at: Date.now() + 86_400_000 }] });
+    await asAdmin('POST', 'groups/billing/reset', { to: 'latest', topics: ['orders-eu'] });
     await asAdmin('PUT', 'users/reader', { password: PASSWORD });
     const acl = { principal: 'User:reader', host: '*', permission: 'allow', resource: 'topic', name: 'orders-', is_prefix: true };
     await asAdmin('POST', 'acls', { add: [{ ...acl, operation: 'read' }] });
@@ -44,6 +45,7 @@ export async function restrictedUser(browser, base, adminPassword) {
     await page.getByRole('link', { name: 'orders-eu' }).click();
     await page.getByRole('button', { name: /^Record 0/ }).first().click();
     await page.getByRole('button', { name: 'Download record' }).waitFor();
+    await page.getByText('no groups or queues to show').waitFor();
     assert.deepEqual(await links('Topic sections'), ['Records', 'Partitions']);
     await expectOnlyReading('the topic');
     for (const [path, text] of [

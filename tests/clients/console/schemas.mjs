@@ -56,7 +56,8 @@ export async function decodedRecords(browser, ottla) {
         await page.getByText(/^Not decoded with schema 8: ./).waitFor();
         await page.getByText('00 00 00 00 08 fe').waitFor();
 
-        await page.goto(`${base}/#/topics/orders/records?from=search&json=/city=Ghent`);
+        await page.goto(`${base}/#/topics/orders/records?from=search&json=/city=Ghent&columns=id`);
+        await page.getByRole('cell', { name: ID, exact: true }).waitFor();
         await page.getByText(/^1 found in 3 of 3 records/).waitFor();
         await page.getByText('1 not decoded, searched as bytes').waitFor();
         await page.getByRole('cell', { name: `"id":${ID},"city":"Ghent"` }).waitFor();

@@ -1,8 +1,9 @@
 // The console in a real browser, over a real cluster of three nodes, one of which is killed meanwhile.
 //
-//   node test.mjs OTTLA [--pictures FOLDER] [--sources FOLDER]
+//   node test.mjs OTTLA [--pictures FOLDER] [--sources FOLDER] [--suite console-failover]
 //
 // `--pictures` writes a picture of each page, light and dark. `--sources` takes the pages from a folder instead of the binary.
+// `console-failover` runs only the slower tests of a failing node.
 
 import { mkdirSync, readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
@@ -10,11 +11,13 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { api, browse, cluster, PATIENCE } from './browser.mjs';
+import { failover, securedFailover } from './failover.mjs';
 import { failedBroker, fullDisk, lostQuorum, memberIdentities, steadyRates, unreplicatedPartitions } from './health.mjs';
 import { scheduledJobs } from './jobs.mjs';
 import { layout } from './layout.mjs';
 import { restrictedUser } from './permissions.mjs';
 import { queues } from './queues.mjs';
+import { recordList } from './record-list.mjs';
 import { recordTools } from './records.mjs';
 import { renderer } from './renderer.mjs';
 import { schemaChanges } from './schema-changes.mjs';
@@ -26,7 +29,7 @@ import { whatIf } from './what-if.mjs';
 
 const { values, positionals } = parseArgs({
     allowPositionals: true,
-    options: { pictures: { type: 'string' }, sources: { type: 'string' } },
+    options: { pictures: { type: 'string' }, sources: { type: 'string' }, suite: { type: 'string' } },
 });
 const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 
@@ -57,6 +60,10 @@ const check = (is, what) => {
     if (!is) failures.push(what);
 };
 
+if (values.suite === 'console-failover') {
+    await failover(positionals[0], values.sources, accessible);
+    finish();
+}
 const nodes = await cluster(positionals[0]);
 const browser = await browse(values.sources);
 try {
@@ -96,6 +103,7 @@ try {
     await fullDisk(browser, positionals[0]);
     await unreplicatedPartitions(browser, positionals[0]);
     await decodedRecords(browser, positionals[0]);
+    await recordList(browser, positionals[0], accessible);
     await subjects(browser, positionals[0], accessible);
     await schemaChanges(browser, positionals[0], accessible);
     await queues(browser, positionals[0], accessible);
@@ -108,8 +116,12 @@ try {
 }
 await login();
 failures.push(...browser.errors);
-for (const failure of failures) console.error(`console: ${failure}`);
-process.exitCode = failures.length > 0 ? 1 : 0;
+finish();
+
+function finish() {
+    for (const failure of failures) console.error(`console: ${failure}`);
+    process.exit(failures.length > 0 ? 1 : 0);
+}
 
 /** Looks at each page; after a broker has died they have to be there all the same. */
 async function allPages(base, colorScheme) {
@@ -318,6 +330,7 @@ async function login() {
         await page.getByRole('button', { name: 'Log out' }).click();
         await dialog.waitFor();
         await restrictedUser(own, `https://${closed.nodes[0].http}`, password);
+        await securedFailover(page, closed.nodes[0], password);
         // Requests are refused until somebody has logged in, and some are cut off while the browser learns to bear the certificate.
         const others = own.errors.filter((error) => !error.includes('Failed to load resource'));
         check(others.length === 0, others.join('; '));

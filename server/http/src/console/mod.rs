@@ -10,12 +10,14 @@
 //! | `read-only` | the console | none |
 //! | `off` | an empty object, as for REST Proxy v2 clients | |
 
+mod standby;
+
 use super::codec::media;
 use super::cors::{CONSOLE_PREFIX, has_side_effects};
 use super::response::with_content_type;
 use axum::Router;
 use axum::extract::{MatchedPath, Path, Request};
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 use base64::Engine as _;
@@ -23,6 +25,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use server_broker::Broker;
 use server_core::config::{Config, ConsoleAccess, ConsoleColour};
 use server_core::error::{Error, ErrorKind};
 use sha2::{Digest, Sha256};
@@ -39,6 +42,7 @@ const PRELOADED: &[&str] = &[
     "main.js",
     "html.js",
     "api.js",
+    "failover.js",
     "format.js",
     "live.js",
     "parts.js",
@@ -72,6 +76,7 @@ const SOURCES: &[(&str, &[u8])] = files! {
     "pages/tail.js" "pages/timeline.js" "pages/topic.js" "pages/topic-queues.js" "pages/topic-tiering.js" "pages/topics.js"
     "pages/transactions.js" "pages/what-if.js" "pages/window.js"
     "renderer/dom.js" "renderer/hooks.js" "renderer/template.js" "renderer/tree.js"
+    "failover.js" "fields.js" "match.js" "probe.js" "pages/record-columns.js" "pages/record-consumers.js"
 };
 
 static FILES: LazyLock<Vec<(&str, Asset)>> = LazyLock::new(|| {
@@ -144,6 +149,10 @@ impl Console {
         should_serve.then(|| self.index.respond(headers))
     }
 
+    fn is_read_only(&self) -> bool {
+        self.access != ConsoleAccess::On
+    }
+
     /// Rejects requests for the files of a disabled console, and modifying requests from a
     /// read-only console.
     pub(super) fn check(&self, request: &Request) -> Result<(), Error> {
@@ -154,8 +163,7 @@ impl Console {
             ));
         }
         let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
-        let is_read_only =
-            self.access != ConsoleAccess::On && request.headers().contains_key(CONSOLE_HEADER);
+        let is_read_only = self.is_read_only() && request.headers().contains_key(CONSOLE_HEADER);
         if is_read_only && has_side_effects(request.method(), route) {
             let message = "the console is read-only on this node (--console)";
             return Err(Error::new(ErrorKind::PolicyViolation, message));
@@ -202,9 +210,15 @@ impl Asset {
 }
 
 /// Returns the routes for the console's files, and redirects from `/docs` to the API reference.
-pub(super) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
+pub(super) fn routes<S: Clone + Send + Sync + 'static>(
+    console: &Console,
+    broker: Broker,
+) -> Router<S> {
+    let is_read_only = console.is_read_only();
+    let standby = move |uri: Uri| std::future::ready(standby::respond(&broker, is_read_only, &uri));
     let reference = || async { Redirect::to("/#/api") };
     Router::new()
+        .route("/console/standby", get(standby))
         .route("/console/{*file}", get(serve_file))
         .route("/docs", get(reference))
         .route("/docs/", get(reference))

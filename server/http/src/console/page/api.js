@@ -13,6 +13,21 @@ export class ApiError extends Error {
     }
 }
 
+/** The connection failed before the response was complete. */
+export class NoResponse extends Error {
+    /** @param {string} [method] */
+    constructor(method = 'GET') {
+        super(`The node did not respond.${method === 'GET' ? '' : ' The change may or may not have been made.'}`);
+    }
+}
+
+/** The pause before a read is repeated, and the number of attempts. */
+export const [RETRY_MS, ATTEMPTS_MAX] = [1000, 5];
+
+/** When the node last responded, and the cluster of its first response. Later requests name that
+ * cluster, so that another one refuses them if a port forward changes. */
+export const connection = { heardAt: 0, cluster: '*', isOtherCluster: false };
+
 const LOGIN = 'ottla-login';
 /** @type {Set<() => void>} */
 const refused = new Set();
@@ -59,12 +74,34 @@ export function fromBase64(text) {
  * @param {...(string | number)} parts */
 export const path = (...parts) => parts.map((part) => encodeURIComponent(part)).join('/');
 
+/** @param {string} method @returns {(error: Error) => never} */
+const lost = (method) => (error) => {
+    throw error instanceof TypeError ? new NoResponse(method) : error;
+};
+
+/** Returns whether another node behind the same address may succeed.
+ * @param {unknown} error @returns {boolean} */
+export const isTransient = (error) => error instanceof NoResponse || (error instanceof ApiError && error.status >= 502);
+
+/** Repeats a read whose connection fails, since a proxy may have switched to another node.
+ * @template T @param {() => Promise<T>} read @param {AbortSignal} [signal] @returns {Promise<T>} */
+export async function retrying(read, signal) {
+    for (let attempt = 1; ; attempt += 1) {
+        try {
+            return await read();
+        } catch (error) {
+            if (!(error instanceof NoResponse) || attempt === ATTEMPTS_MAX || signal?.aborted) throw error;
+        }
+        await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+    }
+}
+
 /** @param {string} method @param {string} url
  * @param {{ body?: unknown, headers?: Record<string, string>, signal?: AbortSignal }} [options]
  * @returns {Promise<Response>} */
 async function send(method, url, options = {}) {
     /** @type {Record<string, string>} */
-    const headers = { 'x-ottla-console': '1', ...options.headers };
+    const headers = { 'x-ottla-console': '1', 'cluster-id': connection.cluster, ...options.headers };
     const login = sessionStorage.getItem(LOGIN);
     if (login !== null) headers.authorization = login;
     /** @type {RequestInit} */
@@ -73,7 +110,11 @@ async function send(method, url, options = {}) {
         headers['content-type'] ??= 'application/json';
         request.body = JSON.stringify(options.body);
     }
-    const response = await fetch(url, request);
+    const response = await fetch(url, request).catch(lost(method));
+    const cluster = response.headers.get('cluster-id');
+    if (cluster !== null) connection.isOtherCluster = cluster === 'other';
+    if (cluster !== null && connection.cluster === '*') connection.cluster = cluster;
+    if (response.status < 500) connection.heardAt = performance.now();
     if (response.ok) return response;
     if (response.status === 401) for (const callback of refused) callback();
     const body = await response.json().catch(() => ({}));
@@ -87,18 +128,18 @@ async function send(method, url, options = {}) {
  * @returns {Promise<any>} */
 export async function call(method, url, options) {
     const response = await send(method, url, options);
-    const text = await response.text();
+    const text = await response.text().catch(lost(method));
     return text === '' ? null : JSON.parse(text);
 }
 
 /** @param {string} url @param {AbortSignal} [signal] @returns {Promise<any>} */
-export const get = (url, signal) => call('GET', url, { signal, headers: { accept: 'application/json' } });
+export const get = (url, signal) => retrying(() => call('GET', url, { signal, headers: { accept: 'application/json' } }), signal);
 
 /** Reads a page of records. Decoded values can hold integers beyond 2^53, which stay exact.
  * @param {string} url @param {AbortSignal} signal @returns {Promise<any>} */
 export async function getRecords(url, signal) {
-    const response = await send('GET', url, { signal, headers: { accept: 'application/json' } });
-    return parse(await response.text());
+    const read = async () => (await send('GET', url, { signal, headers: { accept: 'application/json' } })).text().catch(lost('GET'));
+    return parse(await retrying(read, signal));
 }
 
 /** The bytes of an answer.
@@ -109,15 +150,16 @@ export async function bytes(url) {
 }
 
 /** Reads an answer of lines of JSON as it comes. Each piece has whole lines.
- * @param {string} url @param {AbortSignal} signal @param {(lines: string) => void} take */
-export async function stream(url, signal, take) {
+ * @param {string} url @param {AbortSignal} signal @param {(lines: string) => void} take @param {() => void} [onOpen] */
+export async function stream(url, signal, take, onOpen) {
     const response = await send('GET', url, { signal, headers: { accept: 'application/x-ndjson' } });
+    onOpen?.();
     const reader = /** @type {ReadableStream<Uint8Array>} */ (response.body).getReader();
     const decoder = new TextDecoder();
     /** @type {string[]} */
     let begun = [];
     for (;;) {
-        const { done, value } = await reader.read();
+        const { done, value } = await reader.read().catch(lost('GET'));
         if (done) break;
         const text = decoder.decode(value, { stream: true });
         const end = text.lastIndexOf('\n');

@@ -1,13 +1,15 @@
 // @ts-check
 /** JSON whose numbers stay as they were written. */
 
-/** Reads JSON. An integer beyond 2^53 becomes a BigInt, where the browser tells how it was written.
+/** Reads JSON. An integer beyond 2^53 becomes a BigInt, and any other number that would change stays as it was
+ * written. Both need a browser that provides the source text.
  * @param {string} text @returns {unknown} */
 export function parse(text) {
     const reviver = (/** @type {string} */ _key, /** @type {unknown} */ value, /** @type {any} */ context) => {
         const source = context?.source;
-        if (typeof value !== 'number' || source === undefined || Number.isSafeInteger(value)) return value;
-        return /^-?\d+$/.test(source) ? BigInt(source) : value;
+        if (typeof value !== 'number' || source === undefined) return value;
+        if (/^-?\d+$/.test(source)) return Number.isSafeInteger(value) ? value : BigInt(source);
+        return String(value) === source ? value : /** @type {any} */ (JSON).rawJSON(source);
     };
     return JSON.parse(text, /** @type {any} */ (reviver));
 }
@@ -39,3 +41,7 @@ export function structure(text) {
         return undefined;
     }
 }
+
+/** Returns whether a parsed value is an object or an array.
+ * @param {unknown} value @returns {value is { [name: string]: unknown }} */
+export const isContainer = (value) => typeof value === 'object' && value !== null && !(/** @type {any} */ (JSON).isRawJSON?.(value));

@@ -2,6 +2,7 @@
 /** The frame around every page: where to go, how the cluster is, and who is logged in. */
 
 import { call, isLoggedIn, logIn, mayWrite, onRefused } from './api.js';
+import { Failover, THEME } from './failover.js';
 import { plural } from './format.js';
 import { lacksQuorum } from './health.js';
 import { html, render, useEffect, useState } from './html.js';
@@ -27,7 +28,6 @@ const PAGES = {
     security: { key: 's', name: 'Security', describesCluster: true, load: () => import('./pages/security.js') },
     api: { key: 'a', name: 'API', load: () => import('./pages/api.js') },
 };
-const THEME = 'ottla-theme';
 /** The name of the cluster that the node was given for its console, if it was. */
 const NAME = document.title === 'Ottla' ? '' : document.title;
 
@@ -54,7 +54,9 @@ function Page({ name, route, cluster, health, may }) {
     }, [page, route.parts[1]]);
     if (!page) return html`<${Empty}>There is no page ${location.hash}</${Empty}>`;
     if (page.describesCluster && !may.cluster('describe')) return html`<h1>${page.name}</h1><${Denied} needs="Describe on the cluster" />`;
-    if (loaded.page !== page || !loaded.view) return html`<${Empty} live=${{ data: null, error: loaded.error }} />`;
+    if (loaded.page !== page) return html`<${Empty}>Loading …</${Empty}>`;
+    // A browser does not repeat a failed import until the document is reloaded.
+    if (loaded.error) return html`<p class="notice bad" role="alert">This page could not be loaded: ${loaded.error.message} <button onClick=${() => location.reload()}>Reload</button></p>`;
     return html`<${loaded.view} route=${route} cluster=${cluster} health=${health} may=${may} />`;
 }
 
@@ -172,7 +174,7 @@ function Frame() {
             </div>
         </header>
         <main>
-            ${cluster.data && cluster.error && !isRefused && html`<p class="notice bad" role="alert">Broker ${cluster.data.node}, which serves this console, is not responding. This page may be out of date.</p>`}
+            <${Failover} cluster=${cluster.data} error=${isRefused ? null : cluster.error} />
             ${lacksQuorum(cluster.data) && !cluster.error && here !== 'overview' && html`<p class="notice bad" role="alert">The cluster has no quorum, so rates and consumer lag are unknown and changes will fail.</p>`}
             ${
                 may.isLoaded || here === 'api'

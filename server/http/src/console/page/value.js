@@ -5,7 +5,7 @@ import { fromBase64, toBase64 } from './api.js';
 import { CopyButton } from './export.js';
 import { size } from './format.js';
 import { html, useMemo, useState } from './html.js';
-import { stringify, structure } from './json.js';
+import { isContainer, stringify, structure } from './json.js';
 import { href } from './route.js';
 
 /** Letters and bytes that are drawn before somebody asks for all. */
@@ -63,7 +63,7 @@ export function Preview({ text, encoding, schema }) {
 /** @param {unknown} value */
 function scalar(value) {
     if (typeof value === 'string') return html`<bdi>${visible(JSON.stringify(value))}</bdi>`;
-    return html`<span class=${value === null ? 'none' : 'good'}>${String(value)}</span>`;
+    return html`<span class=${value === null ? 'none' : 'good'}>${stringify(value)}</span>`;
 }
 
 /** A part of a JSON document; what is in it is drawn once it is opened.
@@ -73,7 +73,7 @@ function Part({ name, value, levels }) {
     const [isOpen, setOpen] = useState(open);
     const [shown, setShown] = useState(MEMBERS);
     const label = name === '' ? '' : html`<bdi class="faint">${name}: </bdi>`;
-    if (value === null || typeof value !== 'object') return html`<div>${label}${scalar(value)}</div>`;
+    if (!isContainer(value)) return html`<div>${label}${scalar(value)}</div>`;
     const members = Object.entries(value);
     const kind = Array.isArray(value) ? `[${members.length}]` : `{${members.length}}`;
     return html`<details open=${open} onToggle=${(/** @type {any} */ event) => setOpen(event.target.open)}>

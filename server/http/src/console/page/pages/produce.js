@@ -3,7 +3,7 @@
 
 import { call, path } from '../api.js';
 import { DELIVER_AT, deliveryTime, due } from '../delivery-time.js';
-import { html, useState } from '../html.js';
+import { html, useRef, useState } from '../html.js';
 import { Action, Field } from '../parts.js';
 import { useRecordField } from './produce-field.js';
 
@@ -49,6 +49,7 @@ export function Produce({ topic, record, partitions, close }) {
     const before = lines(copiedHeaders);
     const [headers, setHeaders] = useState(before);
     const [deliverAt, setDeliverAt] = useState('');
+    const attempt = useRef(/** @type {{ content: string, key: string } | null} */ (null));
     const run = async () => {
         /** @type {{ [name: string]: unknown }} */
         const made = {
@@ -59,9 +60,14 @@ export function Produce({ topic, record, partitions, close }) {
         };
         if (partition !== '') made.partition = Number(partition);
         if (deliverAt !== '') made.deliver_at = new Date(deliverAt).toISOString();
-        const answer = await call('POST', `v1/topics/${path(to)}/records`, { body: { records: [made] } });
+        // After a lost response, the browser or the user sends the request again.
+        const content = JSON.stringify([to, made]);
+        if (attempt.current?.content !== content) attempt.current = { content, key: crypto.getRandomValues(new Uint32Array(4)).join('-') };
+        const options = { body: { records: [made] }, headers: { 'idempotency-key': attempt.current.key } };
+        const answer = await call('POST', `v1/topics/${path(to)}/records`, options);
         const [written] = answer.offsets;
         if (written.message) throw new Error(written.message);
+        attempt.current = null;
         return `Appended to partition ${written.partition} at offset ${written.offset}.`;
     };
     return html`<${Action} title=${record ? 'Produce this record again' : 'Produce a record'} action="Produce" run=${run} close=${close}

@@ -8,7 +8,7 @@ import { Empty, Failure, Field } from '../parts.js';
 import { change, href } from '../route.js';
 import { stableEnd } from './gaps.js';
 import { LiveHeldBack } from './held-back.js';
-import { ExportButtons, RecordList } from './record-list.js';
+import { ExportButtons, keyOf, RecordList } from './record-list.js';
 import Search, { conditionsOf, NO_CONDITIONS, SearchForm } from './search.js';
 import Tail from './tail.js';
 import { load, written } from './window.js';
@@ -48,7 +48,7 @@ function Page({ topic, query, round, mayProduce }) {
 
     const { page, error } = state;
     if (places.length === 0) return html`<${Empty}>${selected.length === 0 ? `This topic has no partition ${partition}.` : 'No records can be read now.'}</${Empty}>`;
-    if (error) return html`<${Failure} error=${error} />`;
+    if (error) return html`<${Failure} error=${error} /><div class="tools"><button onClick=${() => setRefreshed(refreshed + 1)}>Try again</button></div>`;
     if (!page) return html`<${Empty}>Loading …</${Empty}>`;
     const { answer, records, starts, ends } = page;
     const at = (/** @type {number} */ partition) =>
@@ -56,6 +56,7 @@ function Page({ topic, query, round, mayProduce }) {
     const isStart = [...starts].every(([partition, offset]) => offset <= at(partition).log_start_offset);
     const isEnd = [...ends].every(([partition, offset]) => offset >= stableEnd(at(partition)));
     const isMoved = wanted.before !== '' || wanted.after !== '';
+    const opened = wanted.limit === 1 && records.length === 1 ? keyOf(records[0]) : '';
     const failed = answer.partitions.filter((/** @type {any} */ it) => it.message);
     return html`
         ${failed.map((/** @type {any} */ it) => html`<p class="notice bad">Partition ${it.partition}: ${it.message}</p>`)}
@@ -66,7 +67,7 @@ function Page({ topic, query, round, mayProduce }) {
             <span class="faint">${plural(records.length, 'record')}${isEnd ? '; no newer records yet' : ''}</span>
             <${ExportButtons} topic=${topic.name} records=${records} />
         </div>
-        ${records.length === 0 ? html`<${Empty}>There are no records here.</${Empty}>` : html`<${RecordList} topic=${topic.name} records=${records} mayProduce=${mayProduce} />`}`;
+        ${records.length === 0 ? html`<${Empty}>There are no records here.</${Empty}>` : html`<${RecordList} key=${opened} opened=${opened} topic=${topic} records=${records} mayProduce=${mayProduce} />`}`;
 }
 
 /** Where a page begins, if it is a number or a time. It is followed once it is one.

@@ -1,16 +1,16 @@
 // @ts-check
 /** Records that are looked for. The node reads them; the page shows how far it is and what it found. */
 
-import { path, stream } from '../api.js';
+import { NoResponse, path, retrying, stream } from '../api.js';
 import { count, size } from '../format.js';
-import { html, useEffect, useRef, useState } from '../html.js';
+import { html, useEffect, useMemo, useRef, useState } from '../html.js';
 import { parse } from '../json.js';
 import { Empty, Failure, Field, Filter, Meter } from '../parts.js';
 import { change } from '../route.js';
 import { HeldBack } from './held-back.js';
 import { ExportButtons, RecordList, keyOf } from './record-list.js';
 
-/** Records that are shown at most; the search ends with them. */
+/** The number of matches after which the search pauses. */
 const FOUND_MAX = 500;
 /** What can be asked for, as the address and the interface call it. */
 const FIELDS = {
@@ -25,16 +25,18 @@ const FIELDS = {
 /** @typedef {{ scanned_records: number, scanned_bytes: number, found: number, left_records: number, offsets: string,
  *     undecoded_records?: number, end?: string, held_back?: import('./held-back.js').HeldPartition[] }} Progress */
 
+/** The fields of the progress that add up over the requests of one search. */
+const TOTALS = ['scanned_records', 'scanned_bytes', 'found', 'undecoded_records'];
 const ENDS = {
     all: 'search complete',
     withheld: 'the withheld records were not searched',
-    found: `the first ${FOUND_MAX} are shown`,
+    found: 'paused at the limit of matches',
     shutting_down: 'the node is shutting down',
 };
 
 /** Returns the conditions of the search in an address, including the empty ones.
  * @param {URLSearchParams} query @returns {Record<string, string>} */
-export const conditionsOf = (query) => Object.fromEntries(Object.keys(FIELDS).map((name) => [name, query.get(name) ?? '']));
+export const conditionsOf = (query) => Object.fromEntries([...Object.keys(FIELDS), 'ignore_case'].map((name) => [name, query.get(name) ?? '']));
 
 /** Changes to the address that remove all conditions. */
 export const NO_CONDITIONS = conditionsOf(new URLSearchParams());
@@ -54,9 +56,14 @@ export function SearchForm({ query, isActive, onSubmit, children }) {
     const set = (/** @type {string} */ name) => (/** @type {string} */ value) => setDraft((before) => ({ ...before, [name]: value }));
     const submit = (/** @type {Event} */ event) => {
         event.preventDefault();
-        const isEmpty = Object.values(draft).every((value) => value === '');
+        const isEmpty = Object.keys(FIELDS).every((name) => draft[name] === '');
         change({ ...draft, from: isEmpty ? null : 'search', before: null, after: null });
         onSubmit();
+    };
+    const toggleCase = () => {
+        const ignore_case = draft.ignore_case === 'true' ? '' : 'true';
+        set('ignore_case')(ignore_case);
+        if (isActive) change({ ...draft, ignore_case });
     };
     const used = others.filter(([name]) => draft[name] !== '').length;
     return html`<form class="fields" role="search" onSubmit=${submit}>
@@ -67,6 +74,7 @@ export function SearchForm({ query, isActive, onSubmit, children }) {
                 <button type="button" aria-expanded=${isExpanded} onClick=${() => setExpanded(!isExpanded)}>Filters${used > 0 && ` (${used})`}</button>
                 ${isActive && html`<button type="button" onClick=${() => change({ ...NO_CONDITIONS, from: null })}>Clear</button>`}
             </div>
+            <label class="check case"><input type="checkbox" checked=${draft.ignore_case === 'true'} onChange=${toggleCase} />Ignore case</label>
             ${children}
         </div>
         ${
@@ -77,6 +85,10 @@ export function SearchForm({ query, isActive, onSubmit, children }) {
     </form>`;
 }
 
+/** @param {Error} error @returns {Error} */
+const explain = (error) =>
+    error.message.includes('unknown field `ignore_case`') ? new Error('This node runs an older release, which cannot ignore case.') : error;
+
 /** Runs the search in the address, and shows its progress and results. */
 export default function Search({ topic, query, mayProduce }) {
     const [records, setRecords] = useState(/** @type {any[]} */ ([]));
@@ -84,43 +96,50 @@ export default function Search({ topic, query, mayProduce }) {
     const [state, setState] = useState({ busy: true, error: /** @type {Error | null} */ (null) });
     const running = useRef(new AbortController());
 
-    const begin = async (/** @type {string} */ offsets) => {
+    const conditions = useMemo(() => conditionsOf(query), []);
+    const reached = useRef(/** @type {Progress | null} */ (null));
+
+    /** Scans from where the previous request ended. @param {AbortSignal} signal */
+    const scan = async (signal) => {
+        const earlier = reached.current;
+        const said = Object.entries(conditions).filter(([, value]) => value !== '');
+        const left = FOUND_MAX - ((earlier?.found ?? 0) % FOUND_MAX);
+        const wanted = new URLSearchParams([...said, ['max_found', String(left)], ['decode', 'schema']]);
+        const partition = query.get('partition') ?? '';
+        if (earlier || partition !== '') wanted.set('offsets', earlier?.offsets ?? `${partition}:earliest`);
+        let isComplete = false;
+        await stream(`v1/topics/${path(topic.name)}/search?${wanted}`, signal, (lines) => {
+            const read = lines
+                .split('\n')
+                .filter((line) => line !== '')
+                .map((line) => /** @type {any} */ (parse(line)));
+            const found = read.filter((line) => line.offset !== undefined);
+            // Of a page that was left half-way some are there already.
+            const isNew = (/** @type {any[]} */ before) => (/** @type {any} */ record) =>
+                !before.some((each) => keyOf(each) === keyOf(record));
+            if (found.length > 0) setRecords((before) => [...before, ...found.filter(isNew(before))]);
+            const last = read.findLast((line) => line.scanned_records !== undefined);
+            if (last) {
+                for (const total of TOTALS) if (earlier?.[total]) last[total] = (last[total] ?? 0) + earlier[total];
+                isComplete = last.end !== undefined && last.end !== 'shutting_down';
+                reached.current = last;
+                setProgress(last);
+            }
+            const failed = read.find((line) => line.error_code);
+            if (failed) throw new Error(failed.message);
+        });
+        if (!isComplete) throw new NoResponse();
+    };
+    const begin = async () => {
         running.current.abort();
         const mine = new AbortController();
         running.current = mine;
-        if (offsets === '') {
-            setRecords([]);
-            setProgress(null);
-        }
         setState({ busy: true, error: null });
-        const said = Object.entries(conditionsOf(query)).filter(([, value]) => value !== '');
-        const wanted = new URLSearchParams([...said, ['max_found', String(FOUND_MAX)], ['decode', 'schema']]);
-        const partition = query.get('partition') ?? '';
-        if (offsets !== '' || partition !== '') wanted.set('offsets', offsets || `${partition}:earliest`);
-        try {
-            await stream(`v1/topics/${path(topic.name)}/search?${wanted}`, mine.signal, (lines) => {
-                const read = lines
-                    .split('\n')
-                    .filter((line) => line !== '')
-                    .map((line) => /** @type {any} */ (parse(line)));
-                const failed = read.find((line) => line.error_code);
-                if (failed) setState({ busy: true, error: new Error(failed.message) });
-                const found = read.filter((line) => line.offset !== undefined);
-                // Of a page that was left half-way some are there already.
-                const isNew = (/** @type {any[]} */ before) => (/** @type {any} */ record) =>
-                    !before.some((each) => keyOf(each) === keyOf(record));
-                if (found.length > 0) setRecords((before) => [...before, ...found.filter(isNew(before))]);
-                const last = read.findLast((line) => line.scanned_records !== undefined);
-                if (last) setProgress(last);
-            });
-            setState((before) => ({ ...before, busy: false }));
-        } catch (error) {
-            const isStopped = mine.signal.aborted;
-            if (running.current === mine) setState({ busy: false, error: isStopped ? null : /** @type {Error} */ (error) });
-        }
+        const error = await retrying(() => scan(mine.signal), mine.signal).then(() => null, explain);
+        if (running.current === mine) setState({ busy: false, error: mine.signal.aborted ? null : error });
     };
     useEffect(() => {
-        begin('');
+        begin();
         return () => running.current.abort();
     }, []);
     const total = progress ? progress.scanned_records + progress.left_records : 0;
@@ -135,12 +154,12 @@ export default function Search({ topic, query, mayProduce }) {
         <${HeldBack} partitions=${progress?.held_back} />
         <div class="tools">
             ${state.busy && html`<button onClick=${() => running.current.abort()}>Stop</button>`}
-            ${!state.busy && progress?.end !== 'all' && (progress || !state.error) && html`<button onClick=${() => begin(progress?.offsets ?? '')}>Continue</button>`}
+            ${!state.busy && progress?.end !== 'all' && (progress || !state.error || state.error instanceof NoResponse) && html`<button onClick=${begin}>Continue</button>`}
             ${progress && html`<${Meter} part=${total === 0 ? 1 : progress.scanned_records / total} label="Records scanned" />`}
             <span role="status">${summary}</span>
             ${progress?.undecoded_records && html`<span class="warn">${count(progress.undecoded_records)} not decoded, searched as bytes</span>`}
             <${ExportButtons} topic=${topic.name} records=${records} />
         </div>
-        ${records.length > 0 && html`<${RecordList} topic=${topic.name} records=${records} mayProduce=${mayProduce} />`}
-        ${records.length === 0 && progress?.end === 'all' && html`<${Empty}>No ${isWithheld && 'readable '}record matches. The search is case-sensitive.</${Empty}>`}`;
+        ${records.length > 0 && html`<${RecordList} topic=${topic} records=${records} conditions=${conditions} mayProduce=${mayProduce} />`}
+        ${records.length === 0 && progress?.end === 'all' && html`<${Empty}>No ${isWithheld && 'readable '}record matches.${conditions.ignore_case !== 'true' && ' The search is case-sensitive.'}</${Empty}>`}`;
 }

@@ -1,8 +1,8 @@
 // @ts-check
 /** Records as they come. However many there are, the page draws the newest few of each moment and counts the others. */
 
-import { path, stream } from '../api.js';
-import { count, short } from '../format.js';
+import { isTransient, path, RETRY_MS, stream } from '../api.js';
+import { count, short, time } from '../format.js';
 import { html, useEffect, useRef, useState } from '../html.js';
 import { parse } from '../json.js';
 import { Empty, Failure } from '../parts.js';
@@ -57,6 +57,7 @@ const NOTHING = { records: [], came: 0, passed: 0, rate: 0 };
 export default function Tail({ topic, partition, mayProduce }) {
     const [seen, setSeen] = useState(NOTHING);
     const [error, setError] = useState(/** @type {Error | null} */ (null));
+    const [gap, setGap] = useState(/** @type {{ from: number, to?: number } | null} */ (null));
     const [isPaused, setPaused] = useState(false);
     const paused = useRef(false);
     paused.current = isPaused;
@@ -67,9 +68,12 @@ export default function Tail({ topic, partition, mayProduce }) {
     useEffect(() => {
         setSeen(NOTHING);
         setError(null);
+        setGap(null);
         /** Pieces that came since the last drawing: of more than can be drawn only the last is kept. */
         let [piece, passed, came] = ['', 0, 0];
+        let heardAt = Date.now();
         const take = (/** @type {string} */ lines) => {
+            heardAt = Date.now();
             const fresh = lines.replace(/^\n+/, '');
             if (fresh === '') return;
             const [kept, before] = last(piece === '' ? fresh : `${piece}\n${fresh}`);
@@ -108,11 +112,17 @@ export default function Tail({ topic, partition, mayProduce }) {
                     `v1/topics/${path(topic.name)}/records?${new URLSearchParams({ offsets, follow: 'true', decode: 'schema' })}`,
                     mine.signal,
                     take,
+                    () => {
+                        setError(null);
+                        setGap((before) => before && { to: Date.now(), ...before });
+                    },
                 );
-                setError(new Error('The node ended the stream because it is shutting down. Reload the page to continue.'));
             } catch (failure) {
-                if (!mine.signal.aborted) setError(/** @type {Error} */ (failure));
+                if (mine.signal.aborted) return;
+                if (!isTransient(failure)) return setError(/** @type {Error} */ (failure));
             }
+            setGap((before) => ({ from: before?.from ?? heardAt }));
+            setTimeout(() => mine.signal.aborted || follow(), RETRY_MS);
         };
         follow();
         document.addEventListener('visibilitychange', follow);
@@ -132,5 +142,6 @@ export default function Tail({ topic, partition, mayProduce }) {
             <${ExportButtons} topic=${topic.name} records=${seen.records} />
         </div>
         <${Failure} error=${error} />
-        ${seen.records.length === 0 ? html`<${Empty}>Waiting for records …</${Empty}>` : html`<${RecordList} topic=${topic.name} records=${seen.records} mayProduce=${mayProduce} onOpen=${() => setPaused(true)} />`}`;
+        ${gap && !error && html`<p class="notice">The stream was interrupted. ${gap.to ? `Records from ${time(gap.from)} to ${time(gap.to)} may be missing here.` : 'Reconnecting …'}</p>`}
+        ${seen.records.length === 0 ? html`<${Empty}>Waiting for records …</${Empty}>` : html`<${RecordList} topic=${topic} records=${seen.records} mayProduce=${mayProduce} onOpen=${() => setPaused(true)} />`}`;
 }

@@ -174,7 +174,7 @@ export default function Topic({ name, route, cluster }) {
             }</div>
         <${Tabs} at=${at} of=${['topics', name]} names=${tabs} label="Topic sections" />
         ${topic.data === null ? html`<${Empty} live=${topic} />` : html`<${Failure} error=${topic.error} />`}
-        ${topic.data && at === 'records' && html`<${Records} topic=${topic.data} route=${route} round=${round} mayProduce=${mayWrite && may.anyTopic('write')} />`}
+        ${topic.data && at === 'records' && html`<${Records} key=${topic.data.id} topic=${topic.data} route=${route} round=${round} mayProduce=${mayWrite && may.anyTopic('write')} />`}
         ${at === 'partitions' && blocked.length > 0 && html`<${BlockedPartitions} blocked=${blocked} />`}
         ${topic.data && at === 'partitions' && html`<${Partitions} topic=${topic.data} counts=${counts} mayRead=${may.topic('read')} />`}
         ${at === 'partitions' && html`<${Tiering} tiering=${tiering} />`}
