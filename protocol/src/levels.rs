@@ -87,6 +87,8 @@ pub const DISK_TOPICS_LEVEL: u32 = 7;
 pub const RECOVERY_LEVEL: u32 = 7;
 /// The discard of damaged log entries, and reads from a follower for a damaged leader.
 pub const LOSSES_LEVEL: u32 = 7;
+/// The calls that return a broker's stored events and traffic samples.
+pub const HISTORY_LEVEL: u32 = 7;
 /// Stream tickets, which every node must accept.
 pub const TICKETS_LEVEL: u32 = 7;
 /// The `cluster_id` parameter in the URL of a redirect.

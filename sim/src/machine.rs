@@ -182,6 +182,10 @@ impl Machine {
         if self.engine == EngineKind::Sled {
             copy_dir(&dir.join("entries"), &self.snapshot_dir().join("entries"));
         }
+        // The event history bypasses the simulated disk. The corruption matrix damages it.
+        if dir.join("events").exists() {
+            fs::copy(dir.join("events"), self.snapshot_dir().join("events")).unwrap();
+        }
         // The dead process keeps its files open until it is dropped, so the next process starts
         // from the copy.
         fs::remove_dir_all(&dir).unwrap();

@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct EventView {
-    /// The time of the event, in milliseconds since the Unix epoch, by the clock of the node that
-    /// observed it.
+    /// The time of the event, in milliseconds since the Unix epoch, by the median of the brokers'
+    /// clocks.
     pub at_ms: i64,
     /// The id of the node that observed the event.
     pub node: u64,
-    /// The sequence number of the event among those that the node has observed since it started.
+    /// The sequence number of the event among those that the node has recorded.
     pub number: u64,
     /// The event type, such as `leader`, `broker-silent` or `topic-created`.
     #[cfg_attr(feature = "openapi", schema(example = "leader"))]

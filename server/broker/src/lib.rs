@@ -84,6 +84,8 @@ pub use lag::{ConnectionReads, ReadStarts};
 pub use limits::LimitUse;
 pub use loss::{AcceptedLoss, Losses};
 pub use metrics::Metrics;
+#[doc(hidden)]
+pub use monitor::{EventGap, EventPosition, Timeline};
 pub use monitor::{LAG_SERIES_MAX, Monitor, RequestView};
 pub use queues::PartitionDetails;
 pub use queues::{

@@ -196,6 +196,7 @@ impl Broker {
     /// Marks the broker as not ready, and keeps transferring its leaderships away for at least
     /// `at_least`. Clients move to other brokers, but requests that still arrive are served.
     pub async fn drain(&self, at_least: Duration) {
+        self.components.monitor.record_shutdown();
         self.components.cluster.begin_shutdown();
         let deadline = Instant::now() + at_least;
         loop {
@@ -212,6 +213,7 @@ impl Broker {
     /// Stops the broker's tasks, transfers its leaderships, and stops every Raft group. The store
     /// stays open.
     pub async fn shutdown(&self) {
+        self.components.monitor.record_shutdown();
         self.components.cluster.begin_shutdown();
         self.components.access.flush_audit().await;
         self.components.tasks.close(TASKS_STOP_TIMEOUT).await;

@@ -6,6 +6,7 @@
 //! reports whether it leads the metadata group with a quorum.
 
 use super::clocks::Clocks;
+use super::event_clock::EventClock;
 use super::status::pluralize;
 use super::{Cluster, GetStatus};
 use crate::routing::NotServed;
@@ -36,6 +37,7 @@ const SKEW_LOG_INTERVAL: Duration = Duration::from_hours(1);
 pub(super) struct Liveness {
     state: Mutex<LivenessPollState>,
     pub(super) clocks: Clocks,
+    event_clock: EventClock,
 }
 
 #[derive(Debug)]
@@ -125,6 +127,28 @@ impl Cluster {
             || (self.router.node().reachable(broker).is_ok() && self.liveness.has_responded(broker))
     }
 
+    /// Returns the send time of the last poll to which `broker` responded, unless it has expired.
+    pub(crate) fn polled_at(&self, broker: NodeId) -> Option<Instant> {
+        let sent_at = self.liveness.state().last_response.get(&broker).copied();
+        sent_at.filter(|sent_at| sent_at.elapsed() < POLL_TIMEOUT)
+    }
+
+    /// Returns the registered brokers other than this one.
+    pub(crate) fn other_brokers(&self) -> Vec<NodeId> {
+        self.image().brokers().map(|it| it.id).filter(|id| *id != self.router.id()).collect()
+    }
+
+    /// Returns the time for events, in milliseconds since the Unix epoch.
+    pub(crate) fn event_time_ms(&self) -> i64 {
+        self.liveness.event_clock.now_ms(&self.other_brokers(), self.replicas.now_ms())
+    }
+
+    /// Returns whether [`Self::event_time_ms`] includes the clock of every broker.
+    pub(crate) fn has_read_all_clocks(&self) -> bool {
+        self.image().broker(self.router.id()).is_some()
+            && self.other_brokers().into_iter().all(|id| self.liveness.event_clock.has_read(id))
+    }
+
     /// Returns whether `broker` has closed its connection within `period`, as it does when it
     /// exits.
     #[doc(hidden)]
@@ -184,6 +208,8 @@ impl Cluster {
                 self.liveness.record_response(broker, leads_metadata, sent_at);
                 self.liveness.record_descriptors(broker, status.descriptors);
                 self.liveness.clocks.record(broker, sent_at, status.at_ms);
+                let local_ms = self.replicas.now_ms();
+                self.liveness.event_clock.record(broker, sent_at, status.at_ms, local_ms);
             }
             Ok(Err(NotServed::Removed(error))) => self.shut_down_rejected(error.message),
             Ok(Err(_)) | Err(_) => {}

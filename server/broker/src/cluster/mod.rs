@@ -46,6 +46,7 @@ mod claims;
 mod clocks;
 mod condition;
 mod differences;
+mod event_clock;
 mod halt;
 mod health;
 mod in_sync;
@@ -576,6 +577,11 @@ impl Cluster {
     /// Marks this node as not ready, so that clients move to other nodes.
     pub(super) fn begin_shutdown(&self) {
         self.membership.stopping.cancel();
+    }
+
+    /// Waits until this node has caught up with the metadata since it started.
+    pub(crate) async fn caught_up(&self) {
+        drop(self.membership.caught_up.subscribe().wait_for(|is_done| *is_done).await);
     }
 
     /// Fails if this node has not caught up with the metadata since it started.

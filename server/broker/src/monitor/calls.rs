@@ -1,7 +1,8 @@
 //! Inter-broker calls that collect monitoring data.
 
+use super::history::{Report, Selection};
 use crate::routing::{Call, RetrySafety, plain_messages};
-use protocol::api::{EventView, LagSample, NodeActivity};
+use protocol::api::{ActivitySample, EventView, LagSample, NodeActivity};
 use serde::{Deserialize, Serialize};
 
 /// Requests a broker's current activity.
@@ -17,7 +18,8 @@ impl Call for GetActivity {
     }
 }
 
-/// Requests a broker's events since a time, in milliseconds since the Unix epoch.
+/// Requests a broker's events since a time, in milliseconds since the Unix epoch. Only for calls
+/// to and from brokers that lack [`GetHistory`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetEvents {
     pub(super) since_ms: i64,
@@ -47,7 +49,37 @@ impl Call for GetLagHistory {
     }
 }
 
+/// Requests a broker's part of the event history. The reply is `None` until it has read its file.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct GetHistory(pub(super) Selection);
+
+impl Call for GetHistory {
+    type Reply = Option<Report>;
+    const KIND: u8 = 247;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+}
+
+/// Requests the traffic samples in a broker's history, which outlast its restarts.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct GetSavedSamples;
+
+impl Call for GetSavedSamples {
+    type Reply = Vec<ActivitySample>;
+    const KIND: u8 = 248;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+}
+
 plain_messages!(
+    GetHistory,
+    Option<Report>,
+    GetSavedSamples,
+    Vec<ActivitySample>,
     GetActivity,
     NodeActivity,
     GetEvents,

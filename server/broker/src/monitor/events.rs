@@ -1,82 +1,72 @@
 //! Cluster events, found by comparing consecutive snapshots of this node's state. Each node reports
 //! its own leaderships, disk and replicas, and the controller reports topics, brokers and moves, so
-//! each event is reported once.
+//! each of these is reported once. Every node reports outages, and the history merges them.
 
-use super::Monitor;
-use jiff::Timestamp;
+use super::history::Fact;
+use super::presence::{Contact, Presence};
+use super::recorder::Recorder;
+use super::{DELAY_PROBE_INTERVAL, Monitor};
 use parking_lot::Mutex;
-use protocol::api::EventView;
 use raft::{GroupId, NodeId, Role};
 use server_core::metadata::Image;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use storage::{DiskState, Index};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
 
-/// The interval between snapshots.
+/// The interval between snapshots, unless a broker fails.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of events that a node retains.
-pub(super) const EVENTS_MAX: usize = 10_000;
+/// The minimum interval between comparisons of the metadata.
+const METADATA_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a change of leader waits for its cause to be recorded.
+const CAUSE_DELAY: Duration = Duration::from_millis(200);
+/// The time without running after which a node reports its own outage.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
 /// The maximum number of simultaneous changes of one kind that get separate events. More are merged
 /// into one event.
 const SEPARATE_EVENTS_MAX: usize = 8;
 /// The number of objects that a merged event names.
 const NAMED_MAX: usize = 4;
 
-/// The most recent events of this node.
-#[derive(Debug)]
-pub(super) struct EventLog {
-    node: u64,
-    buffer: Mutex<(u64, VecDeque<EventView>)>,
+/// The state of the observation of the other brokers.
+#[derive(Debug, Default)]
+pub(super) struct PeerWatch {
+    /// The judgments, and the time of the last observation.
+    presence: Mutex<(Presence, Option<Instant>)>,
+    /// Signals a failure, whose elections the next snapshot should not wait for.
+    failed: Notify,
+    is_stopping: AtomicBool,
 }
 
-impl EventLog {
-    pub(super) fn new(node: u64) -> Self {
-        Self { node, buffer: Mutex::default() }
+/// Returns the names, or a single summary if there are many.
+fn coalesce(names: &[String]) -> Vec<String> {
+    if names.len() <= SEPARATE_EVENTS_MAX {
+        return names.to_vec();
     }
+    let first = names.iter().take(NAMED_MAX).cloned().collect::<Vec<_>>().join(", ");
+    vec![format!("{first} and {} more", names.len() - NAMED_MAX)]
+}
 
-    fn add(&self, kind: &str, text: String) {
-        let mut buffer = self.buffer.lock();
-        let (number, events) = &mut *buffer;
-        if events.len() >= EVENTS_MAX {
-            events.pop_front();
-        }
-        let at_ms = Timestamp::now().as_millisecond();
-        let event =
-            EventView { at_ms, node: self.node, number: *number, kind: kind.to_owned(), text };
-        events.push_back(event);
-        *number += 1;
-    }
-
+impl Recorder {
     /// Adds an event for each name, or a single merged event if there are many.
-    fn add_each(&self, kind: &str, names: &[String], text: impl Fn(&str) -> String) {
-        if names.len() <= SEPARATE_EVENTS_MAX {
-            for name in names {
-                self.add(kind, text(name));
-            }
-            return;
+    fn add_each(&self, kind: &'static str, names: &[String], text: impl Fn(&str) -> String) {
+        for name in coalesce(names) {
+            self.add(kind, text(&name));
         }
-        let first = names.iter().take(NAMED_MAX).cloned().collect::<Vec<_>>().join(", ");
-        self.add(kind, text(&format!("{first} and {} more", names.len() - NAMED_MAX)));
-    }
-
-    pub(super) fn since(&self, since_ms: i64) -> Vec<EventView> {
-        let buffer = self.buffer.lock();
-        buffer.1.iter().filter(|event| event.at_ms >= since_ms).cloned().collect()
     }
 }
 
 /// A snapshot of the state from which events are derived.
 struct EventStateSnapshot {
-    image: Arc<Image>,
     /// The terms in which this node leads groups.
     led: BTreeMap<GroupId, u64>,
     stopped: BTreeSet<GroupId>,
     /// For groups that this node leads: the follower that lost acknowledged entries, and the last
     /// index that it had acknowledged.
     regressions: BTreeMap<GroupId, (NodeId, Index)>,
-    unresponsive: BTreeSet<NodeId>,
     disk: DiskState,
     controller: Option<NodeId>,
 }
@@ -85,18 +75,14 @@ impl Monitor {
     /// Compares snapshots periodically and records the differences as events. Runs for the lifetime
     /// of the broker.
     pub(super) async fn watch_events(self: Arc<Self>) {
-        let mut ticker = interval(SNAPSHOT_INTERVAL);
-        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let version = server_core::metadata::Software::current(0).version;
-        self.events.add("started", format!("node {} runs version {version}", self.router.id()));
-        let mut previous: Option<EventStateSnapshot> = None;
-        // The unresponsive brokers that a controller has reported. The set does not change while
-        // there is no live controller, so that the next controller reports the failure of the
-        // previous one.
-        let mut reported: Option<BTreeSet<NodeId>> = None;
+        let mut previous = self.snapshot();
         loop {
-            let tick = ticker.tick().await;
-            if let Some(text) = self.slow.tick(tick.into_std()) {
+            let is_after_failure =
+                timeout(SNAPSHOT_INTERVAL, self.peer_watch.failed.notified()).await.is_ok();
+            if is_after_failure {
+                sleep(CAUSE_DELAY).await;
+            }
+            if let Some(text) = self.slow.tick(Instant::now().into_std()) {
                 self.events.add("slow-requests", format!("node {}: {text}", self.router.id()));
             }
             if let Some(text) = self.traces.take_failure() {
@@ -105,26 +91,70 @@ impl Monitor {
             for (kind, text) in self.replicas.remote_tier().take_events() {
                 self.events.add(kind, text);
             }
-            let mut current = self.snapshot();
-            if let Some(previous) = &previous {
-                // A broker that has just joined has not been polled yet.
-                current.unresponsive.retain(|node| previous.image.broker(*node).is_some());
-                self.record_node_events(previous, &current);
-                if current.controller == Some(self.router.id()) {
-                    let reported = reported.as_ref().unwrap_or(&previous.unresponsive);
-                    self.record_liveness_events(reported, &current);
-                    self.record_cluster_events(previous, &current);
-                }
+            let current = self.snapshot();
+            let has_won =
+                current.led.iter().any(|(group, term)| previous.led.get(group) != Some(term));
+            if has_won {
+                sleep(CAUSE_DELAY).await;
             }
-            if current.controller.is_some_and(|node| !current.unresponsive.contains(&node)) {
-                reported = Some(current.unresponsive.clone());
+            self.observe_peers(has_won);
+            self.record_node_events(&previous, &current);
+            previous = current;
+        }
+    }
+
+    /// Records the changes of the metadata while this node is the controller.
+    pub(super) async fn watch_metadata(self: Arc<Self>) {
+        // The entries that a starting node applies again are not new events.
+        self.cluster.caught_up().await;
+        let mut images = self.router.images();
+        let mut previous = Arc::clone(&images.borrow_and_update());
+        while images.changed().await.is_ok() {
+            let current = Arc::clone(&images.borrow_and_update());
+            if self.cluster.controller() == Some(self.router.id()) {
+                self.record_cluster_events(&previous, &current);
             }
-            previous = Some(current);
+            previous = current;
+            sleep(METADATA_INTERVAL).await;
+        }
+    }
+
+    /// Records the start of a shutdown, before the leaderships are transferred.
+    pub(crate) fn record_shutdown(&self) {
+        if !self.peer_watch.is_stopping.swap(true, Ordering::Relaxed) {
+            self.events.add("stopping", format!("node {} is shutting down", self.router.id()));
+        }
+    }
+
+    /// Records the outages of the other brokers, and a pause of this one since the last call.
+    pub(super) fn observe_peers(&self, has_won_election: bool) {
+        if self.peer_watch.is_stopping.load(Ordering::Relaxed) {
+            return;
+        }
+        let node = self.router.node();
+        let contact = |id| Contact {
+            is_connected: node.reachable(id).is_ok() && !node.is_silent(id),
+            polled_at: self.cluster.polled_at(id),
+            closed_at: node.last_close(id),
+        };
+        let (presence, observed_at) = &mut *self.peer_watch.presence.lock();
+        let peers = self.cluster.other_brokers().into_iter();
+        let contacts = peers.map(|id| (id.0, contact(id))).collect();
+        let now = Instant::now();
+        if let Some(last) = observed_at.replace(now).filter(|last| now - *last >= PAUSE_MIN) {
+            self.events.add_pause(last + DELAY_PROBE_INTERVAL, now);
+            presence.resume(now);
+        }
+        let facts = presence.observe(&contacts, has_won_election, now);
+        if facts.iter().any(|(_, fact)| matches!(fact, Fact::Down { .. })) {
+            self.peer_watch.failed.notify_one();
+        }
+        if !facts.is_empty() {
+            self.events.add_facts(facts);
         }
     }
 
     fn snapshot(&self) -> EventStateSnapshot {
-        let image = self.router.image();
         let node = self.router.node();
         let groups = node.groups();
         let led = groups.iter().filter_map(|group| match group.role() {
@@ -133,15 +163,12 @@ impl Monitor {
         });
         let regressions =
             groups.iter().filter_map(|group| Some((group.id(), group.last_follower_loss()?)));
-        let brokers = image.brokers().map(|broker| broker.id);
         EventStateSnapshot {
             led: led.collect(),
             regressions: regressions.collect(),
             stopped: node.broken().into_iter().map(|(group, _)| group).collect(),
-            unresponsive: brokers.filter(|broker| !self.cluster.is_alive(*broker)).collect(),
             disk: self.replicas.store().space().state,
             controller: self.cluster.controller(),
-            image,
         }
     }
 
@@ -190,29 +217,11 @@ impl Monitor {
         }
     }
 
-    fn record_liveness_events(&self, reported: &BTreeSet<NodeId>, current: &EventStateSnapshot) {
-        let EventStateSnapshot { image, unresponsive, .. } = current;
-        // These events are never merged, because the console reads each broker's outages from their
-        // texts.
-        for node in unresponsive.difference(reported) {
-            self.events.add("broker-silent", format!("not responding: node {node}"));
-        }
-        for node in reported.difference(unresponsive).filter(|node| image.broker(**node).is_some())
-        {
-            self.events.add("broker-back", format!("responding again: node {node}"));
-        }
-    }
-
-    fn record_cluster_events(&self, previous: &EventStateSnapshot, current: &EventStateSnapshot) {
+    fn record_cluster_events(&self, old: &Image, new: &Image) {
         let events = &self.events;
         let nodes = |nodes: Vec<NodeId>| -> Vec<String> {
             nodes.into_iter().map(|node| format!("node {node}")).collect()
         };
-        if Arc::ptr_eq(&previous.image, &current.image) {
-            return;
-        }
-        let old = &previous.image;
-        let new = &current.image;
         let ids = |image: &Image| image.brokers().map(|it| it.id).collect::<BTreeSet<NodeId>>();
         let joined = nodes(ids(new).difference(&ids(old)).copied().collect());
         events.add_each("broker-joined", &joined, |name| format!("joined: {name}"));
@@ -252,16 +261,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn similar_events_are_coalesced_and_old_events_are_evicted() {
-        let events = EventLog::new(1);
+    fn many_similar_events_are_coalesced() {
         let names = |count: usize| (0..count).map(|index| format!("t-{index}")).collect::<Vec<_>>();
-        events.add_each("leader", &names(2), |name| format!("leads {name}"));
-        events.add_each("leader", &names(9), |name| format!("leads {name}"));
-        let texts: Vec<String> = events.since(0).into_iter().map(|event| event.text).collect();
-        assert_eq!(texts, ["leads t-0", "leads t-1", "leads t-0, t-1, t-2, t-3 and 5 more"]);
-        (0..EVENTS_MAX).for_each(|_| events.add("x", String::new()));
-        let retained = events.since(0);
-        assert_eq!((retained.len(), retained[0].number), (EVENTS_MAX, 3));
-        assert!(events.since(i64::MAX).is_empty());
+        assert_eq!(coalesce(&names(2)), ["t-0", "t-1"]);
+        assert_eq!(coalesce(&names(10_000)), ["t-0, t-1, t-2, t-3 and 9996 more"]);
     }
 }

@@ -4,6 +4,10 @@
 //! ```text
 //!   Monitor ── the activity of this node, and on request of all nodes
 //!     ├── events ── changes between two snapshots: leaders, brokers, topics, moves, disks
+//!     │     └── presence ── which brokers respond, as far as this node can judge
+//!     ├── recorder ── timestamps events, and saves them without blocking
+//!     ├── history ── the stored events of this node, and the merge of all nodes' events
+//!     ├── queries ── the calls that collect the history
 //!     ├── samples ── totals every five seconds, for the last ten minutes
 //!     ├── peer_samples ── copies of the samples of other nodes, which outlive those nodes
 //!     ├── slow ── slow requests, and what they waited for
@@ -15,13 +19,18 @@
 mod backlogs;
 mod calls;
 mod events;
+mod history;
 mod lag;
 mod peer_samples;
+mod presence;
+mod queries;
+mod recorder;
 mod samples;
 mod slow;
 mod traces;
 
-pub(super) use calls::{GetActivity, GetEvents, GetLagHistory};
+pub(super) use calls::{GetActivity, GetEvents, GetHistory, GetLagHistory, GetSavedSamples};
+pub use history::{EventGap, EventPosition, Timeline};
 pub use lag::LAG_SERIES_MAX;
 pub use slow::RequestView;
 
@@ -30,19 +39,20 @@ use super::groups::ConsumerGroups;
 use super::replicas::{Replicas, TopicTraffic};
 use super::routing::{Call, Router, Serve};
 use backlogs::Backlogs;
-use events::{EVENTS_MAX, EventLog};
-use futures::future::join_all;
+use events::PeerWatch;
+use futures::future::{join, join_all};
+use history::HistoryFile;
 use jiff::Timestamp;
 use lag::Lags;
 use parking_lot::Mutex;
 use peer_samples::PeerSamples;
 use protocol::api::{
-    ActivitySample, EventView, GroupLagView, HealthReport, LagSample, NodeActivity, TopicActivity,
+    ActivitySample, GroupLagView, HealthReport, LagSample, NodeActivity, TopicActivity,
 };
 use raft::{NodeId, Role};
+use recorder::Recorder;
 use samples::Samples;
 use server_core::config::LiveConfig;
-use server_core::metadata::METADATA_GROUP;
 use server_core::stages::{self, Stages};
 use server_core::tasks::{Tasks, blocking};
 use slow::SlowRequests;
@@ -62,7 +72,7 @@ const SIZES_PAUSE_FACTOR: u32 = 100;
 const SIZES_PAUSE_MAX: Duration = Duration::from_mins(2);
 /// The timeout for another node to return its monitoring data.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
-/// The period of the timer that measures scheduling delay.
+/// The period of the timer that measures scheduling delay and observes the peers.
 const DELAY_PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The monitoring data of this node.
@@ -71,7 +81,8 @@ pub struct Monitor {
     replicas: Arc<Replicas>,
     cluster: Arc<Cluster>,
     groups: Arc<ConsumerGroups>,
-    events: EventLog,
+    events: Recorder,
+    peer_watch: PeerWatch,
     samples: Samples,
     peer_samples: PeerSamples,
     lags: Lags,
@@ -94,13 +105,14 @@ impl Monitor {
         live: LiveConfig,
     ) -> Self {
         let node = router.id();
-        let events = EventLog::new(node.0);
+        let events = Recorder::new(node.0, Arc::clone(&cluster));
         Self {
             router,
             replicas,
             cluster,
             groups,
             events,
+            peer_watch: PeerWatch::default(),
             samples: Samples::default(),
             peer_samples: PeerSamples::default(),
             lags: Lags::default(),
@@ -115,10 +127,18 @@ impl Monitor {
     /// Starts the monitoring tasks.
     pub(super) fn start(self: &Arc<Self>, tasks: &Tasks) {
         tasks.spawn("events", Arc::clone(self).watch_events());
+        tasks.spawn("metadata events", Arc::clone(self).watch_metadata());
+        tasks.spawn("saved samples", Arc::clone(self).save_samples());
         tasks.spawn("samples", Arc::clone(self).take_samples());
         tasks.spawn("survey", Arc::clone(self).survey());
         tasks.spawn("sizes", Arc::clone(self).measure_sizes());
         tasks.spawn("timer", Arc::clone(self).measure_timer_delays());
+        let (monitor, stopping) = (Arc::clone(self), tasks.stopping().clone());
+        let file = HistoryFile::in_dir(self.replicas.store().dir());
+        let has_run_before = !self.router.peers().cluster().is_nil();
+        tasks.spawn_to_end("history", async move {
+            monitor.events.run(file, has_run_before, &stopping).await;
+        });
         let monitor = Arc::clone(self);
         let stopping = tasks.stopping().clone();
         tasks.spawn_to_end("traces", async move {
@@ -228,15 +248,15 @@ impl Monitor {
 
     /// Returns the activity of every node that responds, sorted by node ID.
     pub async fn activity(&self) -> Vec<NodeActivity> {
-        let mut all = self.query_peers(GetActivity).await;
-        self.peer_samples.record(&all, Timestamp::now().as_millisecond());
+        let (mut all, ()) = join(self.query_peers(GetActivity), self.collect_saved_samples()).await;
         all.push(self.local_activity());
+        self.peer_samples.record(&all, Timestamp::now().as_millisecond());
         all.sort_by_key(|activity| activity.node);
         all
     }
 
-    /// Returns, by node, the recent samples that an earlier call of [`Self::activity`] returned and
-    /// that `reports` lack.
+    /// Returns, by node, the recent samples that [`Self::activity`] has collected and that
+    /// `reports` lack.
     #[doc(hidden)]
     pub fn earlier_samples(&self, reports: &[NodeActivity]) -> Vec<(u64, Vec<ActivitySample>)> {
         self.peer_samples.missing_from(reports)
@@ -251,16 +271,6 @@ impl Monitor {
         image.brokers().map(|broker| broker.id).filter(is_in_state).map(|id| id.0).collect()
     }
 
-    /// Returns the latest `limit` events since `since_ms` (milliseconds since the Unix epoch) from
-    /// all nodes that respond, oldest first.
-    pub async fn events(&self, since_ms: i64, limit: usize) -> Vec<EventView> {
-        let mut all = self.query_peers(GetEvents { since_ms }).await.concat();
-        all.extend(self.events.since(since_ms));
-        all.sort();
-        let skipped = all.len().saturating_sub(limit.min(EVENTS_MAX));
-        all.split_off(skipped)
-    }
-
     /// Returns a consumer group's lag over the last ten minutes, oldest first, even if its
     /// coordinator changed.
     pub async fn lag_history(&self, group: &str) -> Vec<LagSample> {
@@ -271,13 +281,9 @@ impl Monitor {
     }
 
     async fn query_peers<C: Call>(&self, call: C) -> Vec<C::Reply> {
-        let image = self.router.image();
-        let deadline = Instant::now() + QUERY_TIMEOUT;
-        let others = image.brokers().map(|broker| broker.id).filter(|id| *id != self.router.id());
-        let queries = others
-            .map(|broker| self.router.call_broker(broker, METADATA_GROUP, call.clone(), deadline));
-        let responses = join_all(queries).await.into_iter();
-        responses.filter_map(|response| response.ok()?.ok()).collect()
+        let peers = self.cluster.other_brokers().into_iter();
+        let responses = join_all(peers.map(|node| self.query(node, call.clone()))).await;
+        responses.into_iter().flatten().collect()
     }
 
     async fn survey(self: Arc<Self>) {
@@ -333,6 +339,7 @@ impl Monitor {
             let due = Instant::now() + DELAY_PROBE_INTERVAL;
             sleep(DELAY_PROBE_INTERVAL).await;
             self.delays.record(due.elapsed());
+            self.observe_peers(false);
         }
     }
 }
@@ -356,16 +363,5 @@ impl Serve<GetLagHistory> for Monitor {
         _: Instant,
     ) -> Result<Vec<LagSample>, super::routing::NotServed> {
         Ok(self.lags.history(&call.group))
-    }
-}
-
-impl Serve<GetEvents> for Monitor {
-    async fn serve(
-        &self,
-        _: &super::routing::Target,
-        call: GetEvents,
-        _: Instant,
-    ) -> Result<Vec<EventView>, super::routing::NotServed> {
-        Ok(self.events.since(call.since_ms))
     }
 }

@@ -1,16 +1,29 @@
-//! Copies of the samples that other nodes have reported. A node loses its own samples when it
-//! stops. Without the copies, its share would disappear from the cluster's past rates.
+//! Copies of the samples that nodes have reported or saved. Without them, the share of a node that
+//! is down or has restarted would disappear from the cluster's past rates.
 
 use super::samples::{SAMPLE_WINDOW_MS, SAMPLES_MAX};
 use parking_lot::Mutex;
 use protocol::api::{ActivitySample, NodeActivity};
 use std::collections::BTreeMap;
 
-/// The recent samples of each other node, oldest first.
+/// The maximum number of copies per node: its periodic samples and its saved ones.
+const COPIES_MAX: usize = 2 * SAMPLES_MAX;
+
+/// The recent samples of each node, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct PeerSamples(Mutex<BTreeMap<u64, Vec<ActivitySample>>>);
 
 impl PeerSamples {
+    /// Adds the samples from the history of `node`.
+    pub(super) fn add_saved(&self, node: u64, saved: Vec<ActivitySample>) {
+        let mut nodes = self.0.lock();
+        let samples = nodes.entry(node).or_default();
+        samples.extend(saved);
+        samples.sort_by_key(|sample| sample.at_ms);
+        samples.dedup_by_key(|sample| sample.at_ms);
+        samples.drain(..samples.len().saturating_sub(COPIES_MAX));
+    }
+
     /// Copies the samples in `reports`, and drops the copies that have expired at `now_ms`.
     pub(super) fn record(&self, reports: &[NodeActivity], now_ms: i64) {
         let mut nodes = self.0.lock();
@@ -18,7 +31,7 @@ impl PeerSamples {
             let samples = nodes.entry(report.node).or_default();
             samples.retain(|sample| precedes(sample, report));
             samples.extend(&report.samples);
-            samples.drain(..samples.len().saturating_sub(SAMPLES_MAX));
+            samples.drain(..samples.len().saturating_sub(COPIES_MAX));
         }
         nodes.retain(|_, samples| {
             samples.retain(|sample| now_ms.saturating_sub(sample.at_ms) <= SAMPLE_WINDOW_MS);

@@ -9,10 +9,12 @@ use server_core::process;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, sleep};
 
 /// The sampling interval.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+/// The interval at which traffic is saved, and so the traffic that a crash leaves uncounted.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of samples kept, which covers ten minutes.
 pub(super) const SAMPLES_MAX: usize = 120;
 /// The time that `SAMPLES_MAX` samples cover, in milliseconds.
@@ -44,6 +46,34 @@ impl Monitor {
         loop {
             ticker.tick().await;
             self.samples.add(self.sample());
+        }
+    }
+
+    /// Adds samples to the history while there is traffic. An idle node saves none.
+    pub(super) async fn save_samples(self: Arc<Self>) {
+        let mut last = self.sample();
+        let mut is_saved = false;
+        loop {
+            sleep(SAVE_INTERVAL).await;
+            let traffic = self.replicas.traffic();
+            let bytes: u64 = traffic.values().map(|topic| topic.produced.1 + topic.fetched.1).sum();
+            if bytes == last.produced_bytes + last.fetched_bytes {
+                is_saved = false;
+                continue;
+            }
+            let sample = self.sample();
+            if !is_saved {
+                // The last periodic sample of the idle period marks where the traffic began.
+                let is_idle = |it: &ActivitySample| {
+                    (it.produced_bytes, it.fetched_bytes)
+                        == (last.produced_bytes, last.fetched_bytes)
+                        && it.at_ms > last.at_ms
+                };
+                let idle = self.samples.all().into_iter().rfind(is_idle);
+                self.events.add_sample(idle.unwrap_or(last)).await;
+            }
+            self.events.add_sample(sample).await;
+            (last, is_saved) = (sample, true);
         }
     }
 

@@ -1,0 +1,134 @@
+//! Collects the history from all nodes, and serves this node's part of it.
+
+use super::calls::{GetEvents, GetHistory, GetSavedSamples};
+use super::history::{self, EVENTS_MAX, EventGap, EventPosition, Report, Selection, Timeline};
+use super::{Monitor, QUERY_TIMEOUT};
+use crate::routing::{Call, NotServed, Serve, Target};
+use futures::future::join_all;
+use protocol::api::{ActivitySample, EventView};
+use protocol::levels::HISTORY_LEVEL;
+use raft::NodeId;
+use server_core::metadata::METADATA_GROUP;
+use std::collections::BTreeMap;
+use tokio::time::Instant;
+
+impl Monitor {
+    /// Returns the latest `limit` events since `since_ms` (milliseconds since the Unix epoch) from
+    /// all nodes that respond, oldest first.
+    pub async fn events(&self, since_ms: i64, limit: usize) -> Vec<EventView> {
+        self.timeline(EventPosition::since(since_ms), limit).await.events
+    }
+
+    /// Returns the latest `limit` events after `position`, and the gaps among them.
+    #[doc(hidden)]
+    pub async fn timeline(&self, position: EventPosition, limit: usize) -> Timeline {
+        let limit = limit.min(EVENTS_MAX);
+        let reports = self.reports(&position, limit).await;
+        history::merge(&reports, position, limit, self.cluster.event_time_ms())
+    }
+
+    /// Returns the position before all future events.
+    #[doc(hidden)]
+    pub fn current_position(&self) -> EventPosition {
+        EventPosition::since(self.cluster.event_time_ms())
+    }
+
+    /// Resolves a position or an event's id, `NODE:NUMBER`. An unknown id is a gap.
+    #[doc(hidden)]
+    pub async fn position_after(&self, id: &str) -> Result<EventPosition, EventGap> {
+        if let Some(position) = EventPosition::parse(id) {
+            return Ok(position);
+        }
+        let reports = self.reports(&EventPosition::since(0), EVENTS_MAX).await;
+        history::position_after(&reports, id).ok_or_else(|| {
+            let text = "no reachable node has the event in Last-Event-ID".to_owned();
+            EventGap::new("unknown-id", 0, self.cluster.event_time_ms(), text)
+        })
+    }
+
+    async fn reports(
+        &self,
+        position: &EventPosition,
+        limit: usize,
+    ) -> BTreeMap<u64, Option<Report>> {
+        let nodes = self.cluster.other_brokers().into_iter().chain([self.router.id()]);
+        let reports = nodes.map(|node| async move {
+            (node.0, self.report_of(node, position.select(node.0, limit)).await)
+        });
+        join_all(reports).await.into_iter().collect()
+    }
+
+    async fn report_of(&self, node: NodeId, selection: Selection) -> Option<Report> {
+        if node == self.router.id() {
+            return self.events.report(selection).await;
+        }
+        if self.has_history(node) {
+            return self.query(node, GetHistory(selection)).await?;
+        }
+        self.query(node, GetEvents { since_ms: 0 }).await.map(Report::from_legacy)
+    }
+
+    /// Copies the saved samples of all nodes that respond.
+    pub(super) async fn collect_saved_samples(&self) {
+        self.peer_samples.add_saved(self.router.id().0, self.events.samples());
+        let mut peers = self.cluster.other_brokers();
+        peers.retain(|node| self.has_history(*node));
+        let queries = peers.into_iter().map(|node| async move {
+            let saved = self.query(node, GetSavedSamples).await;
+            self.peer_samples.add_saved(node.0, saved.unwrap_or_default());
+        });
+        join_all(queries).await;
+    }
+
+    fn has_history(&self, node: NodeId) -> bool {
+        self.router.image().version_of(node).is_some_and(|it| it.level >= HISTORY_LEVEL)
+    }
+
+    pub(super) async fn query<C: Call>(&self, node: NodeId, call: C) -> Option<C::Reply> {
+        let deadline = Instant::now() + QUERY_TIMEOUT;
+        self.router.call_broker(node, METADATA_GROUP, call, deadline).await.ok()?.ok()
+    }
+}
+
+impl Serve<GetHistory> for Monitor {
+    async fn serve(
+        &self,
+        _: &Target,
+        call: GetHistory,
+        _: Instant,
+    ) -> Result<Option<Report>, NotServed> {
+        Ok(self.events.report(call.0).await)
+    }
+}
+
+impl Serve<GetSavedSamples> for Monitor {
+    async fn serve(
+        &self,
+        _: &Target,
+        _: GetSavedSamples,
+        _: Instant,
+    ) -> Result<Vec<ActivitySample>, NotServed> {
+        Ok(self.events.samples())
+    }
+}
+
+impl Serve<GetEvents> for Monitor {
+    async fn serve(
+        &self,
+        _: &Target,
+        call: GetEvents,
+        _: Instant,
+    ) -> Result<Vec<EventView>, NotServed> {
+        let node = self.router.id();
+        let position = EventPosition::since(call.since_ms);
+        let report = self.events.report(position.select(node.0, EVENTS_MAX)).await;
+        let mut events = history::merge(&[(node.0, report)].into(), position, EVENTS_MAX, 0).events;
+        // The caller does not merge observations, and expects outages from the controller only.
+        let is_controller = self.cluster.controller() == Some(node);
+        events.retain(|event| match event.kind.as_str() {
+            "broker-silent" | "broker-back" => is_controller,
+            kind => kind != "crashed",
+        });
+        Ok(events)
+    }
+}
