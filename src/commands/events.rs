@@ -5,9 +5,11 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
 use clap::Args;
-use client::Client;
+use client::{Call, Client, Error};
 use jiff::Timestamp;
 use protocol::api::EventView;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use server::security::terminal::escape_line;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,7 +18,7 @@ use tokio::time::sleep;
 /// The polling interval of `--follow`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum clock skew between brokers, in milliseconds, that `--follow` tolerates without
-/// missing events.
+/// missing events, if the broker's version returns no position.
 const CLOCK_SKEW_MS_MAX: i64 = 10_000;
 /// The maximum number of events per request.
 const EVENTS_MAX: usize = 10_000;
@@ -32,6 +34,71 @@ pub(crate) struct EventsArgs {
     follow: bool,
 }
 
+/// An event, or a gap with its additional fields.
+#[derive(Debug, Serialize, Deserialize)]
+struct Item {
+    #[serde(flatten)]
+    event: EventView,
+    #[serde(flatten)]
+    details: Map<String, Value>,
+}
+
+/// A response. Older versions return only the events.
+#[derive(Debug, Deserialize)]
+struct Page {
+    events: Vec<Item>,
+    #[serde(default)]
+    gaps: Vec<Item>,
+    position: Option<String>,
+}
+
+/// Reads each event once, from whichever broker responds.
+#[derive(Debug, Default)]
+struct Reader {
+    position: Option<String>,
+    /// The start of a request without a position.
+    since_ms: i64,
+    /// The last [`EVENTS_MAX`] items, which such a request may return again.
+    returned: BTreeSet<EventView>,
+    /// The nodes whose events the last response lacked.
+    unreachable: BTreeSet<u64>,
+}
+
+impl Reader {
+    async fn fetch(&self, client: &Client) -> Result<Page, Error> {
+        let call = |start: String| Call::get(format!("/v1/events?{start}&limit={EVENTS_MAX}"));
+        if let Some(position) = &self.position {
+            match client.call(&call(format!("after={position}"))).await {
+                // An older version rejects the parameter.
+                Err(error) if !error.is_transient() => {}
+                response => return response?.json(),
+            }
+        }
+        client.call(&call(format!("since_ms={}", self.since_ms))).await?.json()
+    }
+
+    /// Returns the new events and gaps of a page, oldest first.
+    fn advance(&mut self, Page { events, gaps: mut items, position }: Page) -> Vec<Item> {
+        self.position = position.or(self.position.take());
+        if let Some(last) = events.last() {
+            self.since_ms = self.since_ms.max(last.event.at_ms.saturating_sub(CLOCK_SKEW_MS_MAX));
+        }
+        let known = std::mem::take(&mut self.unreachable);
+        items.retain(|gap| {
+            let is_temporary = gap.details.get("reason").is_some_and(|it| it == "unreachable");
+            self.unreachable.extend(is_temporary.then_some(gap.event.node));
+            !(is_temporary && known.contains(&gap.event.node))
+        });
+        items.extend(events);
+        items.sort_by_key(|item| item.event.at_ms);
+        items.retain(|item| self.returned.insert(item.event.clone()));
+        while self.returned.len() > EVENTS_MAX {
+            self.returned.pop_first();
+        }
+        items
+    }
+}
+
 /// Prints the events.
 pub(crate) async fn run(
     args: EventsArgs,
@@ -39,52 +106,73 @@ pub(crate) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let lookback_ms = i64::try_from(args.since.as_millis()).unwrap_or(i64::MAX);
-    let mut since_ms = Timestamp::now().as_millisecond().saturating_sub(lookback_ms);
-    let mut printed: BTreeSet<(u64, i64, u64)> = BTreeSet::new();
+    let since_ms = Timestamp::now().as_millisecond().saturating_sub(lookback_ms);
+    let mut reader = Reader { since_ms, ..Reader::default() };
+    let mut page = reader.fetch(client).await?;
+    if page.position.is_none() {
+        output.note("this broker's version does not report gaps: events may be missing");
+    }
     loop {
-        let events = client.events(since_ms, EVENTS_MAX).await?;
-        for event in &events {
-            if !printed.insert((event.node, event.at_ms, event.number)) {
-                continue;
-            }
+        let items = reader.advance(page);
+        for item in &items {
             match output.format() {
-                Format::Json => output.json(event)?,
-                Format::Text => output.line(format_event(event))?,
+                Format::Json => output.json(item)?,
+                Format::Text => output.line(format_event(&item.event))?,
             }
         }
+        output.flush()?;
         if !args.follow {
-            if output.shows_done_as_text() {
-                output.flush()?;
-                for broker in client.cluster().await?.brokers.iter().filter(|it| !it.alive) {
-                    output.note(format!(
-                        "the events of broker {} are missing: it does not respond",
-                        broker.id
-                    ));
-                }
-            }
-            if events.is_empty() {
+            if items.is_empty() {
                 output.note("no events in this period");
             }
             return Ok(Exit::Done);
         }
-        output.flush()?;
-        if let Some(last) = events.last() {
-            since_ms = since_ms.max(last.at_ms - CLOCK_SKEW_MS_MAX);
-            printed.retain(|(_, at_ms, _)| *at_ms >= since_ms);
-        }
+        page = next_page(&reader, client, output).await?;
+    }
+}
+
+/// Polls once, or until the cluster responds again.
+async fn next_page(reader: &Reader, client: &Client, output: &mut Output) -> Result<Page, Error> {
+    let mut is_waiting = false;
+    loop {
         sleep(POLL_INTERVAL).await;
+        match reader.fetch(client).await {
+            Err(error) if error.is_transient() => {
+                if !std::mem::replace(&mut is_waiting, true) {
+                    output.note(format!("still following, although a request failed: {error}"));
+                }
+            }
+            page => return page,
+        }
     }
 }
 
 fn format_event(event: &EventView) -> String {
-    let time =
-        Timestamp::from_millisecond(event.at_ms).map(|time| time.to_string()).unwrap_or_default();
+    let time = Timestamp::from_millisecond(event.at_ms)
+        .map(|time| format!("{time:.3}"))
+        .unwrap_or_default();
     format!("{time:<24}  {:<15}  {}", event.kind, escape_line(&event.text))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unreachable_node_is_reported_once_per_outage() {
+        let mut reader = Reader::default();
+        for (at_ms, (is_down, expected)) in
+            [(true, 1), (true, 0), (false, 0), (true, 1)].into_iter().enumerate()
+        {
+            let gap = serde_json::json!({
+                "at_ms": at_ms, "node": 2, "number": 0, "kind": "gap", "text": "",
+                "reason": "unreachable",
+            });
+            let gaps = Vec::from_iter(is_down.then(|| serde_json::from_value(gap).unwrap()));
+            let page = Page { events: Vec::new(), gaps, position: None };
+            assert_eq!(reader.advance(page).len(), expected, "{at_ms}");
+        }
+    }
 
     #[test]
     fn an_event_line_has_the_timestamp_kind_and_message() {

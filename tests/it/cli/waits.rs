@@ -105,10 +105,10 @@ async fn with_one_broker_down(cluster: &mut Cluster, server: &str) {
     let (_, top, _) = run_to_end(server, "top --once -i 10ms").await;
     assert!(top.contains("without a leader: lone-0"), "{top}");
     eventually("an event gives the reason for a slow request", async || {
-        let (_, events, notes) = run_to_end(server, "events").await;
+        let (_, events, _) = run_to_end(server, "events").await;
         let mut slow = events.lines().filter(|line| line.contains("slow-requests"));
         let has_reason = slow.any(|line| line.contains("; topic ") || line.contains("; lone-0"));
-        (has_reason && notes.contains("the events of broker 3 are missing")).then_some(())
+        (has_reason && events.contains("the events of node 3 are missing")).then_some(())
     })
     .await;
 

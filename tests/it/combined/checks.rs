@@ -4,6 +4,7 @@ use super::Feature;
 use super::consumers::Read;
 use super::model::{At, Log, Write};
 use super::world::{SEGMENT_BYTES, World, agree, read_whole_partition};
+use crate::harness::history::{History, is_saved};
 use crate::kafka::fetch_sessions::SessionReader;
 use protocol::kafka::ErrorCode;
 use protocol::kafka::offset_for_leader_epoch::{
@@ -27,6 +28,24 @@ impl World {
             self.check_queue().await;
         }
         self.compare_replicas().await;
+        self.check_events().await;
+    }
+
+    /// Checks that every node still lists the events of the last check, or a gap in their place.
+    async fn check_events(&mut self) {
+        let cluster = &self.source.cluster;
+        let mut stored = Vec::new();
+        for node in 0..cluster.nodes.len() {
+            let history = History::complete(cluster, node).await;
+            for event in &self.events {
+                assert!(history.accounts_for(event), "{event:?} is missing: {history:#?}");
+            }
+            stored = history.events;
+        }
+        // Another observer's report may replace that of an outage.
+        stored.retain(|it| !["broker-silent", "broker-back", "crashed"].contains(&&*it.kind));
+        stored.retain(|event| is_saved(cluster, event));
+        self.events = stored;
     }
 
     /// Checks that all replicas agree, and that no earlier comparison has raised an alarm.

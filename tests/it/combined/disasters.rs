@@ -19,6 +19,7 @@ const SEVERAL_SWEEPS: Duration = Duration::from_secs(4);
 impl World {
     /// Destroys the source. No transaction may be open.
     pub async fn lose_all_disks(&mut self) {
+        self.events.clear();
         let id = self.source.cluster_id().await;
         let nodes = 0..self.source.cluster.nodes.len();
         self.note("snapshot");

@@ -49,6 +49,8 @@ pub struct World {
     pub copier: Copier,
     /// One fetch session per node, which lasts until a node restarts.
     pub sessions: Vec<SessionReader>,
+    /// The cluster events that were on disk at the last check.
+    pub events: Vec<protocol::api::EventView>,
     /// The last field, so that a failure prints it after the logs of the nodes.
     history: History,
 }
@@ -91,6 +93,7 @@ impl World {
             writers: Writers::new(),
             copier: Copier::new(rng.random()),
             sessions: Vec::new(),
+            events: Vec::new(),
             rng,
             history: History { seed, features, steps: Vec::new(), started_at: Instant::now() },
         };

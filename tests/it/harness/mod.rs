@@ -9,6 +9,7 @@ pub mod cli;
 pub mod consumers;
 pub mod demo;
 pub mod embedded;
+pub mod history;
 pub mod http;
 pub mod load;
 pub mod proxy;

@@ -1,5 +1,6 @@
 //! Tests of metrics, events, slow request logs and traces.
 
+pub mod history;
 pub mod lag;
 pub mod memory;
 pub mod monitoring;

@@ -10,13 +10,12 @@ use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::stream::{self, StreamExt};
-use jiff::Timestamp;
 use protocol::api::{ActivitySample, EventView, NodeActivity};
 use serde::{Deserialize, Serialize};
+use server_broker::{EventGap, EventPosition, Timeline};
 use server_core::error::{Error, ErrorKind};
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::fmt;
 use std::time::Duration;
 use storage::DiskState;
 use tokio::time::sleep;
@@ -30,8 +29,6 @@ const DEFAULT_LIMIT: usize = 1000;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of polls without an event after which a stream sends a heartbeat.
 const POLLS_PER_HEARTBEAT: u32 = 10;
-/// The maximum clock skew between two nodes that a stream tolerates without missing an event.
-const CLOCK_SKEW_MS_MAX: i64 = 10_000;
 
 /// The query parameters that select events.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -44,6 +41,9 @@ pub(super) struct EventsParams {
     /// Maximum number of events; the newest are returned. Defaults to 1000.
     #[param(minimum = 1, maximum = 10_000)]
     limit: Option<usize>,
+    /// Return only the events and gaps after this `position` of an earlier response, from any node.
+    /// It overrides `since_ms`.
+    after: Option<String>,
 }
 
 /// A list of events in the cluster.
@@ -51,6 +51,10 @@ pub(super) struct EventsParams {
 pub(super) struct Events {
     /// The events of all nodes that responded, oldest first.
     events: Vec<EventView>,
+    /// The periods for which events may be missing, ordered by their end.
+    gaps: Vec<EventGap>,
+    /// The value of `after` that continues this response.
+    position: String,
 }
 
 /// The current activity of the cluster.
@@ -59,7 +63,7 @@ pub(super) struct Activity {
     /// The activity of each node that responded, ordered by node id.
     nodes: Vec<NodeActivity>,
     /// Samples of the last ten minutes that their node no longer reports, because it is down or has
-    /// restarted. The responding node keeps them from earlier requests for this resource.
+    /// restarted. They come from that node's history, or from earlier requests for this resource.
     earlier_samples: Vec<EarlierSamples>,
     /// The ids of the brokers whose disk is low on space.
     low_disks: Vec<u64>,
@@ -78,9 +82,9 @@ pub(super) struct EarlierSamples {
 
 /// Lists cluster events: changes to leaders, brokers, topics, replica moves and disks.
 ///
-/// Each node keeps its last 10,000 events since it started. With `text/event-stream` or
-/// `application/x-ndjson`, the response is an unbounded stream that delivers events as they occur.
-/// Send `Last-Event-ID` to resume it.
+/// Each node stores up to 10,000 events on its disk. With `text/event-stream` or
+/// `application/x-ndjson`, the response is an unbounded stream that delivers events as they occur,
+/// and gaps as events of the kind `gap`. Send `Last-Event-ID` to resume it on any node.
 #[utoipa::path(
     get, path = "/v1/events", tag = "cluster", params(EventsParams),
     responses((status = 200, description = "The events",
@@ -97,20 +101,35 @@ pub(super) async fn events(
         let message = "limit 0: must be at least 1";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
+    let monitor = state.broker.monitor();
+    let parse = |after: &str| {
+        let message = "after: must be the position of an earlier response";
+        EventPosition::parse(after).ok_or_else(|| Error::new(ErrorKind::InvalidRequest, message))
+    };
+    let after = query.after.as_deref().map(parse).transpose()?;
+    let start = after.or(query.since_ms.map(EventPosition::since));
     let Some(framing) = Framing::from_media_type(MediaType::negotiate(&headers, OFFERED)?) else {
-        let events = state.broker.monitor().events(query.since_ms.unwrap_or(0), limit).await;
-        return Ok(Json(Events { events }).into_response());
+        let start = start.unwrap_or_else(|| EventPosition::since(0));
+        let Timeline { events, gaps, position, .. } = monitor.timeline(start, limit).await;
+        return Ok(Json(Events { events, gaps, position: position.to_string() }).into_response());
     };
     let permit = budget.try_acquire_stream()?;
-    let since_ms = query.since_ms.unwrap_or_else(|| Timestamp::now().as_millisecond());
-    let mut cursor = EventStreamCursor { since_ms, last: BTreeMap::new() };
-    if let Some(id) = headers.get("last-event-id").and_then(|id| id.to_str().ok()) {
-        cursor.resume(&state, id).await;
+    let mut position = start.unwrap_or_else(|| monitor.current_position());
+    let mut begin = BytesMut::new();
+    let last_id = headers.get("last-event-id").and_then(|id| id.to_str().ok());
+    if let Some(id) = last_id.filter(|id| !id.is_empty()) {
+        match monitor.position_after(id).await {
+            Ok(resumed) => position = resumed,
+            Err(gap) => write_item(&mut begin, framing, &position.to_string(), &gap),
+        }
     }
     // Without `since_ms`, a client that reconnects before its first event needs to know when its
     // stream began.
-    let begin =
-        query.since_ms.is_none().then(|| framing.preamble(&cursor)).filter(|it| !it.is_empty());
+    if query.since_ms.is_none() {
+        begin.extend_from_slice(&framing.preamble(&position));
+    }
+    let begin = Some(begin.freeze()).filter(|it| !it.is_empty());
+    let cursor = EventStreamCursor { position, unreachable: BTreeSet::new() };
     let following =
         stream::unfold((state, cursor, permit), move |(state, mut cursor, permit)| async move {
             let stopping = state.stopping.clone();
@@ -120,74 +139,42 @@ pub(super) async fn events(
     Ok(framing.response(stream::iter(begin.map(Ok)).chain(following)))
 }
 
-/// The position of an event stream: the events that it has already sent.
-struct EventStreamCursor {
-    since_ms: i64,
-    /// The time and number of the last event sent for each node. The time is needed because numbers
-    /// restart with the node.
-    last: BTreeMap<u64, (i64, u64)>,
+fn write_item(buf: &mut BytesMut, framing: Framing, id: &str, item: &impl Serialize) {
+    framing.write_record(buf, id, |buf| {
+        serde_json::to_writer(buf.writer(), item).expect("events serialize to JSON");
+    });
 }
 
-/// The position as an event id: `SINCE_MS,NODE:AT_MS:NUMBER,…`. Unlike an event's own id, it
-/// survives the restart of a node.
-impl fmt::Display for EventStreamCursor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.since_ms)?;
-        self.last
-            .iter()
-            .try_for_each(|(node, (at_ms, number))| write!(f, ",{node}:{at_ms}:{number}"))
-    }
+/// The events and gaps that a stream has already sent.
+struct EventStreamCursor {
+    position: EventPosition,
+    /// The nodes that did not respond to the last poll.
+    unreachable: BTreeSet<u64>,
 }
 
 impl EventStreamCursor {
-    fn parse(id: &str) -> Option<Self> {
-        let mut parts = id.split(',');
-        let since_ms = parts.next()?.parse().ok()?;
-        let last = parts.map(|part| {
-            let (node, rest) = part.split_once(':')?;
-            let (at_ms, number) = rest.split_once(':')?;
-            Some((node.parse().ok()?, (at_ms.parse().ok()?, number.parse().ok()?)))
-        });
-        Some(Self { since_ms, last: last.collect::<Option<_>>()? })
-    }
-
-    /// Resumes after a position, or after the event with the id `NODE:NUMBER` if a node still
-    /// retains it.
-    async fn resume(&mut self, state: &HttpState, id: &str) {
-        if let Some(position) = Self::parse(id) {
-            *self = position;
-            return;
-        }
-        let events = state.broker.monitor().events(0, DEFAULT_LIMIT).await;
-        let Some(index) = events.iter().position(|it| format!("{}:{}", it.node, it.number) == id)
-        else {
-            return;
-        };
-        for event in events.iter().take(index + 1) {
-            self.since_ms = self.since_ms.min(event.at_ms);
-            self.last.insert(event.node, (event.at_ms, event.number));
-        }
-    }
-
     async fn next(&mut self, state: &HttpState, framing: Framing) -> Bytes {
         for _ in 0..POLLS_PER_HEARTBEAT {
-            let from =
-                self.last.values().map(|(at_ms, _)| at_ms.saturating_sub(CLOCK_SKEW_MS_MAX)).min();
-            let since = from.map_or(self.since_ms, |from| from.max(self.since_ms));
-            let mut events = state.broker.monitor().events(since, DEFAULT_LIMIT).await;
-            events.retain(|it| {
-                self.last.get(&it.node).is_none_or(|last| *last < (it.at_ms, it.number))
-            });
+            let Timeline { events, mut gaps, position, .. } =
+                state.broker.monitor().timeline(self.position.clone(), usize::MAX).await;
+            let unreachable =
+                gaps.iter().filter(|it| it.is_temporary()).map(|it| it.node).collect();
+            gaps.retain(|gap| !(gap.is_temporary() && self.unreachable.contains(&gap.node)));
+            // A gap has no id of its own, and repeats the previous one.
+            let mut id = self.position.to_string();
+            *self = Self { position, unreachable };
             let mut buf = BytesMut::new();
+            let mut gaps = gaps.into_iter().peekable();
             for event in events {
-                let id = format_args!("{}:{}", event.node, event.number);
-                framing.write_record(&mut buf, id, |buf| {
-                    serde_json::to_writer(buf.writer(), &event).expect("events serialize to JSON");
-                });
-                self.last.insert(event.node, (event.at_ms, event.number));
+                while let Some(gap) = gaps.next_if(|gap| gap.at_ms <= event.at_ms) {
+                    write_item(&mut buf, framing, &id, &gap);
+                }
+                id = format!("{}:{}", event.node, event.number);
+                write_item(&mut buf, framing, &id, &event);
             }
+            gaps.for_each(|gap| write_item(&mut buf, framing, &id, &gap));
             if !buf.is_empty() {
-                buf.extend_from_slice(&framing.preamble(&*self));
+                buf.extend_from_slice(&framing.preamble(&self.position));
                 return buf.freeze();
             }
             sleep(POLL_INTERVAL).await;

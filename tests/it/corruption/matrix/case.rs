@@ -45,6 +45,7 @@ dimension!(File {
     StateDatabase = "state-db",
     StateRows = "state-rows",
     StateDirectory = "state-directory",
+    Events = "events",
     /// The database of the sled engine.
     Entries = "entries-db",
     /// An object whose records are still on the disks.
@@ -176,6 +177,9 @@ impl Case {
             File::StateDatabase | File::StateRows => true,
             // The remedy is a replacement, which needs a quorum.
             File::StateDirectory => harm == Harm::Missing && spread == Spread::One,
+            File::Events => {
+                (engine, subject, spread) == (Engine::Segment, Subject::Plain, Spread::AllSame)
+            }
             File::Entries => engine == Engine::Sled,
             File::UploadedObject | File::EvictedObject => {
                 subject == Subject::Tiered && matches!(spread, Spread::Single | Spread::AllSame)

@@ -201,6 +201,7 @@ fn damage_other(
         File::Journal => dir.join("journal"),
         File::StateDatabase => dir.join("state/db"),
         File::StateRows => dir.join("state/rows"),
+        File::Events => dir.join("events"),
         File::Entries => dir.join("entries/db"),
         File::StateDirectory => return std::fs::remove_dir_all(dir.join("state")).unwrap(),
         File::Sealed | File::Active | File::UploadedObject | File::EvictedObject => unreachable!(),
