@@ -21,6 +21,7 @@ import { schemaChanges } from './schema-changes.mjs';
 import { decodedRecords } from './schemas.mjs';
 import { HOSTILE, seed, traffic } from './seed.mjs';
 import { subjects } from './subjects.mjs';
+import { timeline } from './timeline.mjs';
 import { transactions } from './transactions.mjs';
 import { whatIf } from './what-if.mjs';
 
@@ -95,6 +96,7 @@ try {
     await lostQuorum(page, base, others[1].pid);
     await fullDisk(browser, positionals[0]);
     await unreplicatedPartitions(browser, positionals[0]);
+    await timeline(browser, positionals[0], accessible, values.pictures);
     await decodedRecords(browser, positionals[0]);
     await subjects(browser, positionals[0], accessible);
     await schemaChanges(browser, positionals[0], accessible);

@@ -42,13 +42,14 @@ export function rateInStep(samples, field, to) {
     return rates(samples, field).reduce((sum, { at, rate }, index) => sum + (rate * overlap(samples[index].at_ms, at)) / STEP_MS, 0);
 }
 
-/** Returns the rate of the whole cluster at regular steps. It is unknown between a broker's last known sample and the
- * start of its outage, because the sum of the other brokers would understate it.
+/** Returns the rate of the whole cluster at regular steps. It is unknown where the samples of a broker are missing,
+ * because the sum of the others would understate it. A broker that is back has saved its samples, unless a gap applies.
  * @param {Activity} activity @param {'produced_records' | 'produced_bytes' | 'fetched_bytes'} field
  * @param {import('./events.js').Outage[]} outages
  * @param {number | null} unknownFrom the time from which no rate is known, if the quorum is lost
+ * @param {import('./events.js').Gap[]} [historyGaps]
  * @returns {import('./chart.js').Point[]} */
-export function ratesOfAll(activity, field, outages, unknownFrom) {
+export function ratesOfAll(activity, field, outages, unknownFrom, historyGaps = []) {
     const brokers = [...samplesByBroker(activity)].filter(([, samples]) => samples.length > 0);
     const isDown = (/** @type {number} */ id) => outages.some((outage) => outage.broker === id && outage.to === null);
     const ends = brokers.filter(([id]) => !isDown(id)).map(([, samples]) => samples[samples.length - 1].at_ms);
@@ -56,10 +57,14 @@ export function ratesOfAll(activity, field, outages, unknownFrom) {
     // Brokers take their samples at different moments, so the chart covers only the steps that all have sampled.
     const starts = brokers.map(([, samples]) => samples[0].at_ms);
     const start = Math.max(...starts.filter((at) => at <= Math.min(...starts) + STEP_MS));
-    const gaps = outages.map(({ broker, from }) => {
+    const isLost = (/** @type {import('./events.js').Outage} */ { broker, from, to }) =>
+        to === null ||
+        historyGaps.some((gap) => gap.node === broker && gap.reason !== 'evicted' && (gap.from_ms ?? from) <= from && from <= gap.at_ms);
+    const gaps = outages.filter(isLost).map(({ broker, from }) => {
         const samples = brokers.find(([id]) => id === broker)?.[1] ?? [];
         return [samples.findLast((sample) => sample.at_ms <= from + STEP_MS)?.at_ms ?? -Infinity, from];
     });
+    for (const gap of historyGaps) if (gap.reason === 'unobserved') gaps.push([gap.from_ms ?? -Infinity, gap.at_ms]);
     if (unknownFrom !== null) gaps.push([unknownFrom, Infinity]);
     const points = [];
     for (let to = (Math.ceil(start / STEP_MS) + 1) * STEP_MS; to <= Math.min(...ends); to += STEP_MS) {

@@ -2,6 +2,7 @@
 /** Interprets the events of `/v1/events`: the broker that each concerns, its wording, and the outages that they imply. */
 
 /** @typedef {{ at_ms: number, node: number, number: number, kind: string, text: string }} Event
+ * @typedef {Event & { reason: string, from_ms: number | null }} Gap A period without a complete history, which ends at `at_ms`.
  * @typedef {{ broker: number, from: number, to: number | null, isStartKnown: boolean }} Outage
  *     `to` is null while the outage lasts. If the start is not known, the outage began at `from` or earlier. */
 
@@ -48,6 +49,7 @@ export function sentence(text) {
 
 /** @param {Event} event */
 export function describe({ kind, text }) {
+    if (kind === 'gap') return sentence(`gap in the history: ${text.replace(/ \(since .*\)$/, '').replace('reachable node', 'reachable broker')}`);
     if (kind === 'started') return sentence(text.replace(' runs version ', ' started with version '));
     if (kind === 'slow-requests') {
         const explained = text.replace(/in the (\w+) stage$/, (phrase, stage) => STAGES[stage] ?? phrase);
@@ -65,10 +67,20 @@ export function subjectOf({ kind, text, node }) {
 
 /** @param {Event} event @returns {'bad' | 'warn' | ''} */
 export function toneOf({ kind, text }) {
-    if (['quorum-lost', 'replica-stopped', 'replica-set-back', 'broker-silent'].includes(kind)) return 'bad';
+    if (['quorum-lost', 'replica-stopped', 'replica-set-back', 'broker-silent', 'crashed'].includes(kind)) return 'bad';
+    if (['gap', 'history-unsaved'].includes(kind)) return 'warn';
     if (kind === 'disk') return text.includes('is full') ? 'bad' : text.includes('is low') ? 'warn' : '';
     return ['broker-removed', 'broker-state', 'topic-deleted', 'slow-requests', 'traces-dropped'].includes(kind) ? 'warn' : '';
 }
+
+/** Returns the events and the gaps of a response in one list, oldest first.
+ * @param {{ events: Event[], gaps?: Gap[] } | null} history @returns {(Event | Gap)[]} */
+export function withGaps(history) {
+    return [...(history?.gaps ?? []), ...(history?.events ?? [])].sort((a, b) => a.at_ms - b.at_ms);
+}
+
+/** @param {Event} event */
+export const keyOf = ({ node, at_ms, number, text }) => `${node}:${at_ms}:${number}:${text}`;
 
 /** Leaves out routine events: leader elections, the first contact of brokers that have just started, and all but the
  * latest report of slow requests.
@@ -106,7 +118,7 @@ export function outagesOf(events, brokers, now = Date.now()) {
         if (!outage && event.kind === 'broker-silent') outages.push({ broker, from: event.at_ms, to: null, isStartKnown: true });
         if (outage && ['broker-back', 'broker-removed', 'started'].includes(event.kind)) outage.to = event.at_ms;
     }
-    // Events can be missing: only a controller reports outages, and its events are lost when it stops.
+    // Events can be missing: a broker without a majority cannot tell whose fault a silence is.
     for (const { id, alive } of brokers) {
         const outage = ongoing(id);
         if (alive) {

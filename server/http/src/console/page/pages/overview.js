@@ -3,7 +3,7 @@
 
 import { byGroup, partitionsOn, rateInStep, ratesOfAll } from '../activity.js';
 import { Chart } from '../chart.js';
-import { describe, notable, outagesOf, quorumLostAt, toneOf } from '../events.js';
+import { describe, keyOf, notable, outagesOf, quorumLostAt, toneOf, withGaps } from '../events.js';
 import { ago, count, plural, short, size, span } from '../format.js';
 import { BrokerHealth, BrokerLinks, isLagIncomplete, lacksQuorum, Problem, Unknown } from '../health.js';
 import { html } from '../html.js';
@@ -41,12 +41,12 @@ function Rate({ title, points, isUnknown, write, base }) {
     </section>`;
 }
 
-function Rates({ cluster, activity, events }) {
+function Rates({ cluster, activity, events, gaps }) {
     const isUnknown = lacksQuorum(cluster);
     const outages = outagesOf(events, cluster.brokers);
     const unknownFrom = isUnknown ? (quorumLostAt(events) ?? Math.max(0, ...outages.map((outage) => outage.from))) : null;
     const rate = (title, field, write, base) =>
-        html`<${Rate} title=${title} points=${ratesOfAll(activity, field, outages, unknownFrom)} isUnknown=${isUnknown} write=${write} base=${base} />`;
+        html`<${Rate} title=${title} points=${ratesOfAll(activity, field, outages, unknownFrom, gaps)} isUnknown=${isUnknown} write=${write} base=${base} />`;
     return html`<div class="cards rates">
         ${rate('Records in', 'produced_records', short, 1000)}
         ${rate('Bytes in', 'produced_bytes', size, 1024)}
@@ -114,9 +114,9 @@ function QueuesBehind() {
 }
 
 function Events({ events }) {
-    const last = notable(events.data?.events ?? []).slice(-SHOWN).reverse();
+    const last = notable(withGaps(events.data)).slice(-SHOWN).reverse();
     const item = (/** @type {import('../events.js').Event} */ event) =>
-        html`<li key=${`${event.node}:${event.at_ms}:${event.number}`}><span class="faint">${ago(event.at_ms)}</span>
+        html`<li key=${keyOf(event)}><span class="faint">${ago(event.at_ms)}</span>
             <span class=${toneOf(event)}><${BrokerLinks} text=${describe(event)} /></span></li>`;
     return html`<section class="card"><div class="head"><h2>Last events</h2><a class="end" href="#/timeline">Timeline, with leader elections</a></div>
         <${Failure} error=${events.error} />
@@ -137,7 +137,7 @@ export default function Overview({ cluster, health }) {
         <div class="head"><h1>Overview</h1>
             ${topics.data && html`<${Pill}>${plural(topics.data.topics.length, 'topic')}, ${plural(partitions, 'partition')}</${Pill}>`}</div>
         <${State} health=${health} />
-        ${cluster && activity.data && html`<${Rates} cluster=${cluster} activity=${activity.data} events=${events.data?.events ?? []} />`}
+        ${cluster && activity.data && html`<${Rates} cluster=${cluster} activity=${activity.data} events=${events.data?.events ?? []} gaps=${events.data?.gaps} />`}
         <div class="halves">
             <div class="stack">
                 ${cluster && html`<${Brokers} cluster=${cluster} activity=${activity.data} events=${events.data?.events ?? []} />`}

@@ -1,7 +1,7 @@
 // @ts-check
 /** What happened when: leaders that changed, brokers that came and went, moves, disks, a lane for each broker. */
 
-import { describe, outagesOf, subjectOf, toneOf } from '../events.js';
+import { describe, keyOf, outagesOf, subjectOf, toneOf, withGaps } from '../events.js';
 import { ago, count, span, time } from '../format.js';
 import { html, useEffect, useRef, useState } from '../html.js';
 import { useLive } from '../live.js';
@@ -9,7 +9,8 @@ import { Empty, Failure, Field, Filter } from '../parts.js';
 import { change } from '../route.js';
 import { Table } from '../table.js';
 
-/** @typedef {import('../events.js').Event} Event */
+/** @typedef {import('../events.js').Event} Event
+ * @typedef {import('../events.js').Gap} Gap */
 
 /** Events that a page asks for at most. */
 const EVENTS_MAX = 5000;
@@ -20,13 +21,16 @@ const MARK_WIDTH = 150;
 /** Points of a lane that are nearer to each other than this are drawn as one. */
 const NEAR = 3;
 /** What can be chosen, in seconds. */
-const SPANS = { 600: '10 minutes', 3600: '1 hour', 21_600: '6 hours', 86_400: '1 day', 604_800: '1 week' };
+const SPANS = { 120: '2 minutes', 600: '10 minutes', 3600: '1 hour', 21_600: '6 hours', 86_400: '1 day', 604_800: '1 week' };
+
+/** @param {Event & Partial<Gap>} item */
+const explain = (item) => `${describe(item)}${item.from_ms ? ` (since ${time(item.from_ms)})` : ''}`;
 
 const worse = (/** @type {string} */ a, /** @type {string} */ b) => (a === 'bad' || b === '' ? a : b);
 
 /** The part of the time that is drawn, and a way to choose a smaller one: by pulling over it.
- * @param {{ events: Event[], brokers: number[], outages: import('../events.js').Outage[], from: number, to: number, zoom: (from: number, to: number) => void }} props */
-function Lanes({ events, brokers, outages, from, to, zoom }) {
+ * @param {{ events: Event[], gaps: Gap[], brokers: number[], outages: import('../events.js').Outage[], from: number, to: number, zoom: (from: number, to: number) => void }} props */
+function Lanes({ events, gaps, brokers, outages, from, to, zoom }) {
     const [pulled, setPulled] = useState(/** @type {[number, number] | null} */ (null));
     const drawing = useRef(/** @type {SVGSVGElement | null} */ (null));
     // One unit of the drawing is one pixel, so that the labels are legible on any screen.
@@ -75,6 +79,12 @@ function Lanes({ events, brokers, outages, from, to, zoom }) {
         return html`<rect class="outage" x=${left} y=${nodes.indexOf(outage.broker) * LANE + 7} width=${Math.max(NEAR, right - left)} height=${LANE - 14} rx="3">
             <title>Broker ${outage.broker} ${text}</title></rect>`;
     });
+    const shades = gaps.map((gap) => {
+        const [left, right] = [place(Math.max(from, gap.from_ms ?? from)), place(Math.min(to, gap.at_ms))];
+        const lane = nodes.indexOf(gap.node);
+        return html`<rect class="gap" x=${left} y=${Math.max(0, lane) * LANE} width=${Math.max(NEAR, right - left)} height=${(lane < 0 ? nodes.length : 1) * LANE}>
+            <title>${explain(gap)}</title></rect>`;
+    });
     const steps = Math.max(1, Math.min(4, Math.floor((width - NAMES) / MARK_WIDTH)));
     const marks = Array.from({ length: steps + 1 }, (_, step) => {
         const part = step / steps;
@@ -87,7 +97,7 @@ function Lanes({ events, brokers, outages, from, to, zoom }) {
         ${marks}
         ${nodes.map((node, lane) => html`<text class=${outages.some((outage) => outage.broker === node && outage.to === null) ? 'bad' : ''} x="0" y=${(lane + 0.5) * LANE + 4}>Broker ${node}</text><line x1=${NAMES} x2=${width} y1=${(lane + 1) * LANE} y2=${(lane + 1) * LANE} />`)}
         ${pulled && html`<rect x=${Math.min(...pulled)} y="0" width=${Math.abs(pulled[1] - pulled[0])} height=${height - 18} />`}
-        ${bars}${points}
+        ${shades}${bars}${points}
     </svg>`;
 }
 
@@ -100,7 +110,8 @@ export default function Timeline({ route, cluster }) {
     const seconds = Number(query.get('span') ?? whole);
     const [chosenFrom, chosenTo] = [Number(query.get('from')), Number(query.get('to'))];
     const now = Date.now();
-    const to = chosenTo || now;
+    // The browser's clock may be behind the cluster's.
+    const to = chosenTo || Math.max(now, live.data?.events.at(-1)?.at_ms ?? now);
     const from = chosenFrom || to - seconds * 1000;
     const filter = (query.get('filter') ?? '').toLowerCase();
     const has = (/** @type {Event} */ event) =>
@@ -109,22 +120,25 @@ export default function Timeline({ route, cluster }) {
     const events = (live.data?.events ?? []).filter(
         (/** @type {Event} */ event) => event.at_ms >= from && event.at_ms <= to && has(event),
     );
+    // No filter hides a gap, because the missing events might match it.
+    const gaps = (live.data?.gaps ?? []).filter((/** @type {Gap} */ gap) => gap.at_ms >= from && (gap.from_ms ?? from) <= to);
+    const rows = withGaps({ events, gaps }).map((item, order) => ({ ...item, order }));
     const brokers = cluster?.brokers ?? [];
     const outages = outagesOf(live.data?.events ?? [], brokers, now).filter((outage) => outage.from <= to && (outage.to ?? to) >= from);
     const columns = [
         {
             name: 'Time',
             of: (event) => html`<span title=${ago(event.at_ms)}>${time(event.at_ms)}</span>`,
-            sort: (event) => event.at_ms,
+            sort: (event) => event.order,
         },
-        { name: 'What happened', kind: 'wide', of: describe, sort: describe },
+        { name: 'What happened', kind: 'wide', of: explain, sort: describe },
         {
             name: 'Kind',
             kind: 'optional',
             of: (event) => html`<span class=${toneOf(event)}>${event.kind}</span>`,
             sort: (event) => event.kind,
         },
-        { name: 'Reported by broker', number: true, kind: 'optional', of: (event) => event.node, sort: (event) => event.node },
+        { name: 'Reported by broker', number: true, kind: 'optional', of: (event) => (event.kind === 'gap' ? '' : event.node), sort: (event) => event.node },
     ];
     const choose = (/** @type {string} */ next) => change({ span: next, from: null, to: null });
     const zoom = (/** @type {number} */ begin, /** @type {number} */ end) =>
@@ -133,16 +147,16 @@ export default function Timeline({ route, cluster }) {
         <div class="head"><h1>Timeline</h1><span class="faint">${count(events.length)} events</span>
             <div class="end"><${Filter} label="Filter events" value=${query.get('filter') ?? ''} set=${(value) => change({ filter: value })} /></div></div>
         <div class="bar"><${Field} label="Time range" value=${seconds} set=${choose} options=${SPANS} />
-            ${chosenFrom ? html`<button onClick=${() => change({ from: null, to: null })}>Zoom out from ${span((to - from) / 1000)}</button>` : html`<span class="faint">Drag across the chart to zoom in. A red bar marks an unreachable broker.</span>`}</div>
+            ${chosenFrom ? html`<button onClick=${() => change({ from: null, to: null })}>Zoom out from ${span((to - from) / 1000)}</button>` : html`<span class="faint">Drag across the chart to zoom in. Red marks an unreachable broker, and grey a gap in the history.</span>`}</div>
         ${live.data && html`<${Failure} error=${live.error} />`}
         ${
             live.data &&
-            html`<section class="card"><${Lanes} events=${events} brokers=${brokers.map((/** @type {any} */ broker) => broker.id)} outages=${outages}
+            html`<section class="card"><${Lanes} events=${events} gaps=${gaps} brokers=${brokers.map((/** @type {any} */ broker) => broker.id)} outages=${outages}
             from=${from} to=${to} zoom=${zoom} /></section>`
         }
         ${
-            events.length === 0
-                ? html`<${Empty} live=${live}>There are no events in this time range. Each broker keeps its last 10,000 events since it started.</${Empty}>`
-                : html`<${Table} label="Events" columns=${columns} rows=${events} keyOf=${(event) => `${event.node}:${event.at_ms}:${event.number}`} first=${[0, true]} />`
+            rows.length === 0
+                ? html`<${Empty} live=${live}>There are no events in this time range.</${Empty}>`
+                : html`<${Table} label="Events" columns=${columns} rows=${rows} keyOf=${keyOf} first=${[0, true]} />`
         }`;
 }
