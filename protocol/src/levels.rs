@@ -89,6 +89,8 @@ pub const RECOVERY_LEVEL: u32 = 7;
 pub const LOSSES_LEVEL: u32 = 7;
 /// The calls that report which groups and queues have passed a record.
 pub const RECORD_CONSUMERS_LEVEL: u32 = 7;
+/// The calls that return a broker's stored events and traffic samples.
+pub const HISTORY_LEVEL: u32 = 7;
 /// Stream tickets, which every node must accept.
 pub const TICKETS_LEVEL: u32 = 7;
 /// The `cluster_id` parameter in the URL of a redirect.
