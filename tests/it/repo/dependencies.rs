@@ -70,6 +70,9 @@ fn only_the_platform_layers_use_proc_and_sys() {
         "server/core/src/process/linux.rs",
         "server/core/src/process/cgroup.rs",
         "storage/src/commit/delay.rs",
+        // Other systems refuse to isolate a node, and have no network namespaces.
+        "src/commands/demo/peer_proxy/socket_owner.rs",
+        "src/commands/demo/control/socket.rs",
     ]
     .map(Path::new);
     let violations: Vec<String> =

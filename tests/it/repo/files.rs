@@ -17,6 +17,7 @@ const EXEMPT_SOURCES: &[(&str, &str)] = &[
     ("server/core/src/security/folder/files.rs", "nothing; it syncs a directory"),
     ("src/cli/output.rs", "the answer to a prompt"),
     ("src/commands/demo/child.rs", "the log of a node"),
+    ("src/commands/demo/peer_proxy/socket_owner.rs", "the kernel's table of connections"),
     ("src/commands/demo/plan.rs", "the state that the demo wrote"),
     ("src/commands/offline.rs", "a data directory"),
     ("src/commands/tier_location.rs", "nothing; it syncs a directory"),
