@@ -17,7 +17,7 @@ use super::groups::{
 use super::lag::{GetFirstReads, ShareReadStarts};
 use super::limits::GetLimits;
 use super::loss::{DiscardEntries, HealAt, SettleLoss};
-use super::monitor::{GetActivity, GetEvents, GetHistory, GetLagHistory, GetSavedSamples};
+use super::monitor::{GetActivity, GetEventHistory, GetEvents, GetLagHistory, GetSavedSamples};
 use super::queues::{
     Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetQueueStats,
     GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
@@ -72,7 +72,7 @@ pub const CALLS: &[Row] = &[
     codec::<GetCommitted>(),
     codec::<GetReplicaEnds>(),
     codec::<GetEvents>(),
-    codec::<GetHistory>(),
+    codec::<GetEventHistory>(),
     codec::<GetSavedSamples>(),
     codec::<GetInSync>(),
     codec::<GetCondition>(),

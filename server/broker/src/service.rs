@@ -19,7 +19,9 @@ use super::groups::{
 use super::lag::{GetFirstReads, ShareReadStarts};
 use super::limits::GetLimits;
 use super::loss::{DiscardEntries, HealAt, SettleLoss};
-use super::monitor::{GetActivity, GetEvents, GetHistory, GetLagHistory, GetSavedSamples, Monitor};
+use super::monitor::{
+    GetActivity, GetEventHistory, GetEvents, GetLagHistory, GetSavedSamples, Monitor,
+};
 use super::queues::{
     Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetQueueStats,
     GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
@@ -189,7 +191,7 @@ impl PeerService {
             ShareReadStarts::KIND => raw.serve::<ShareReadStarts>(groups.read_starts()).await,
             FindOldest::KIND => raw.serve::<FindOldest>(replicas).await,
             GetLimits::KIND => raw.serve::<GetLimits>(&*components).await,
-            GetHistory::KIND => raw.serve::<GetHistory>(&*components.monitor).await,
+            GetEventHistory::KIND => raw.serve::<GetEventHistory>(&*components.monitor).await,
             GetSavedSamples::KIND => raw.serve::<GetSavedSamples>(&*components.monitor).await,
             GetEvents::KIND => raw.serve::<GetEvents>(&*components.monitor).await,
             AwaitReconciliation::KIND => raw.serve::<AwaitReconciliation>(cluster).await,

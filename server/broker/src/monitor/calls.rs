@@ -19,7 +19,7 @@ impl Call for GetActivity {
 }
 
 /// Requests a broker's events since a time, in milliseconds since the Unix epoch. Only for calls
-/// to and from brokers that lack [`GetHistory`].
+/// to and from brokers that lack [`GetEventHistory`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetEvents {
     pub(super) since_ms: i64,
@@ -51,9 +51,9 @@ impl Call for GetLagHistory {
 
 /// Requests a broker's part of the event history. The reply is `None` until it has read its file.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetHistory(pub(super) Selection);
+pub(crate) struct GetEventHistory(pub(super) Selection);
 
-impl Call for GetHistory {
+impl Call for GetEventHistory {
     type Reply = Option<Report>;
     const KIND: u8 = 247;
 
@@ -76,7 +76,7 @@ impl Call for GetSavedSamples {
 }
 
 plain_messages!(
-    GetHistory,
+    GetEventHistory,
     Option<Report>,
     GetSavedSamples,
     Vec<ActivitySample>,

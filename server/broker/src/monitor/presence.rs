@@ -34,7 +34,9 @@ enum State {
         from: Instant,
         is_closed: bool,
     },
-    Down,
+    Down {
+        is_closed: bool,
+    },
 }
 
 #[derive(Debug)]
@@ -54,7 +56,7 @@ impl Presence {
     /// Discards the judgments that a pause of this node has outdated.
     pub(super) fn resume(&mut self, now: Instant) {
         for peer in self.0.values_mut() {
-            if !matches!(peer.state, State::Down | State::Suspect { is_closed: true, .. }) {
+            if !matches!(peer.state, State::Down { .. } | State::Suspect { is_closed: true, .. }) {
                 (peer.state, peer.since) = (State::Unknown, now);
             }
         }
@@ -73,7 +75,8 @@ impl Presence {
         self.0.retain(|node, _| contacts.contains_key(node));
         let connected = contacts.values().filter(|it| it.is_connected).count();
         let has_majority = 2 * (connected + 1) > contacts.len() + 1;
-        let undecided = self.0.values().filter(|it| !matches!(it.state, State::Up | State::Down));
+        let undecided =
+            self.0.values().filter(|it| !matches!(it.state, State::Up | State::Down { .. }));
         let is_only_suspect = undecided.count() == 1;
         for (&node, contact) in contacts {
             let new = Peer { state: State::Unknown, since: now, closed_at: None, lapse: None };
@@ -100,23 +103,27 @@ impl Presence {
                     Some(State::Suspect { from, is_closed: true })
                 }
                 // The peer failed again before it was polled, or it dropped a stale connection.
-                (State::Down | State::Unknown, Some(at)) => {
-                    facts.extend((peer.state == State::Down).then_some((at, up)));
+                (State::Down { .. } | State::Unknown, Some(at)) => {
+                    facts.extend(
+                        (peer.state == State::Down { is_closed: true }).then_some((at, up)),
+                    );
                     facts.push((at, down(false)));
                     Some(State::Unknown)
                 }
-                (State::Down | State::Unknown, None) if has_returned => {
+                (State::Down { .. } | State::Unknown, None) if has_returned => {
                     facts.push((now, up));
                     Some(State::Up)
                 }
                 (State::Unknown, None) if !has_majority && !contact.is_connected => {
                     Some(State::Unknown)
                 }
-                (State::Unknown, None) if has_majority && age >= RECONNECT_GRACE => {
+                (State::Unknown, None) if !contact.is_connected && age >= RECONNECT_GRACE => {
                     facts.push((now, down(true)));
-                    Some(State::Down)
+                    Some(State::Down { is_closed: false })
                 }
-                (State::Up | State::Suspect { .. } | State::Down | State::Unknown, None) => None,
+                (State::Up | State::Suspect { .. } | State::Down { .. } | State::Unknown, None) => {
+                    None
+                }
             };
             if let Some(next) = next {
                 (peer.state, peer.since) = (next, now);
@@ -127,7 +134,7 @@ impl Presence {
                 // Isolation closes all connections together, so a single close is the peer's fault.
                 let is_confirmed = !contact.is_connected && (has_majority || is_only_suspect);
                 facts.push((from, down(is_confirmed)));
-                if is_confirmed { State::Down } else { State::Unknown }
+                if is_confirmed { State::Down { is_closed } } else { State::Unknown }
             } else if is_closed {
                 continue;
             } else if !has_majority {
@@ -137,7 +144,7 @@ impl Presence {
                 State::Up
             } else if is_due {
                 facts.push((from, down(true)));
-                State::Down
+                State::Down { is_closed }
             } else {
                 continue;
             };
@@ -189,6 +196,7 @@ mod tests {
             ("a kill", ["+x....++++++", SOUND], "", "1 down 2, 6 up"),
             ("a reset", ["+x++++++++++", SOUND], "", "1 doubt 2, 5 up"),
             ("a silence", ["+++++.....++", SOUND], "", "1 down 2, 10 up"),
+            ("a kill in a pause", ["+++++.....x.", SOUND], "", "1 down 2, 10 doubt 2"),
             ("a lapse", ["+++++.++++++", SOUND], "", ""),
             ("a lapse with an election", ["+++++.++++++", SOUND], "        w", "1 down 2, 6 up"),
             ("an early election", ["+x", SOUND], " w", "1 down 2"),

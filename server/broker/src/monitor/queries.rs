@@ -1,6 +1,6 @@
 //! Collects the history from all nodes, and serves this node's part of it.
 
-use super::calls::{GetEvents, GetHistory, GetSavedSamples};
+use super::calls::{GetEventHistory, GetEvents, GetSavedSamples};
 use super::history::{self, EVENTS_MAX, EventGap, EventPosition, Report, Selection, Timeline};
 use super::{Monitor, QUERY_TIMEOUT};
 use crate::routing::{Call, NotServed, Serve, Target};
@@ -63,7 +63,7 @@ impl Monitor {
             return self.events.report(selection).await;
         }
         if self.has_history(node) {
-            return self.query(node, GetHistory(selection)).await?;
+            return self.query(node, GetEventHistory(selection)).await?;
         }
         self.query(node, GetEvents { since_ms: 0 }).await.map(Report::from_legacy)
     }
@@ -90,11 +90,11 @@ impl Monitor {
     }
 }
 
-impl Serve<GetHistory> for Monitor {
+impl Serve<GetEventHistory> for Monitor {
     async fn serve(
         &self,
         _: &Target,
-        call: GetHistory,
+        call: GetEventHistory,
         _: Instant,
     ) -> Result<Option<Report>, NotServed> {
         Ok(self.events.report(call.0).await)
