@@ -1,9 +1,11 @@
 // Prints the values of a topic as a member of a consumer group, with KafkaJS.
 
+import { setTimeout as sleep } from 'node:timers/promises'
 import kafkajs from 'kafkajs'
 import { fail, print } from './stdio.mjs'
 
 const { Kafka, logLevel } = kafkajs
+const LEAVE_TIMEOUT_MS = 10_000
 
 const [bootstrap, topic, groupId, count] = process.argv.slice(2)
 if (!groupId || (count !== undefined && !/^\d+$/.test(count))) {
@@ -52,5 +54,7 @@ try {
 } catch (error) {
   fail(error)
 } finally {
-  await consumer.disconnect() // Leaves the group.
+  // Disconnecting leaves the group. After a failover, KafkaJS can keep the process alive regardless.
+  await Promise.race([consumer.disconnect(), sleep(LEAVE_TIMEOUT_MS)])
+  process.exit()
 }

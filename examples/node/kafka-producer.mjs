@@ -11,43 +11,40 @@ if (!topic) {
   process.exit(2)
 }
 
-const kafka = new Kafka({ brokers: bootstrap.split(','), logLevel: logLevel.ERROR, retry: { retries: 8 } })
-const producer = kafka.producer({
+const partitioner = Partitioners.DefaultPartitioner() // Maps keys to partitions as the Java client and the HTTP API do.
+let partitionMetadata // The topic's partitions, as of the last send.
+
+const producer = new Kafka({ brokers: bootstrap.split(','), logLevel: logLevel.ERROR }).producer({
   idempotent: true, // The client numbers its batches, so the server recognizes a retry.
   maxInFlightRequests: 1,
-  createPartitioner: Partitioners.DefaultPartitioner, // Maps keys to partitions as the Java client and the HTTP API do.
+  retry: { retries: 8 },
+  createPartitioner: () => request => {
+    partitionMetadata = request.partitionMetadata
+    return partitioner(request)
+  },
 })
-const partitioner = Partitioners.DefaultPartitioner()
 
-async function fetchPartitions() {
-  const admin = kafka.admin()
-  try {
-    await admin.connect()
-    return (await admin.fetchTopicMetadata({ topics: [topic] })).topics[0].partitions
-  } finally {
-    await admin.disconnect()
+// When KafkaJS retries a send to several partitions, it can drop or duplicate records despite
+// idempotence. Each send therefore goes to one partition.
+async function produce(messages) {
+  if (!partitionMetadata) await producer.send({ topic, messages: [messages.shift()] })
+  const byPartition = partitionMetadata.map(() => [])
+  for (const message of messages) {
+    const partition = partitioner({ topic, partitionMetadata, message })
+    byPartition[partition].push({ ...message, partition })
+  }
+  for (const batch of byPartition) {
+    if (batch.length > 0) await producer.send({ topic, messages: batch })
   }
 }
 
 try {
-  const partitionMetadata = await fetchPartitions()
   await producer.connect()
-  for await (const lines of batches()) {
-    // When KafkaJS retries a send to several partitions, it can drop or duplicate records despite
-    // idempotence. Each send therefore goes to one partition.
-    const byPartition = partitionMetadata.map(() => [])
-    for (const line of lines) {
-      const message = { key: line.split(' ', 1)[0], value: line }
-      const partition = partitioner({ topic, partitionMetadata, message })
-      byPartition[partition].push({ ...message, partition })
-    }
-    for (const messages of byPartition) {
-      if (messages.length > 0) await producer.send({ topic, messages })
-    }
-  }
+  for await (const lines of batches()) await produce(lines.map(line => ({ key: line.split(' ', 1)[0], value: line })))
 } catch (error) {
   fail(error)
 } finally {
   process.stdin.destroy()
   await producer.disconnect()
 }
+process.exit() // A connection that KafkaJS replaced after a failure must not keep the process alive.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log"
 	"math"
+	"net"
 	"os"
 	"os/signal"
 	"strconv"
@@ -40,6 +41,7 @@ func main() {
 func consume(ctx context.Context, bootstrap, topic, group string, remaining int) error {
 	client, err := kgo.NewClient(
 		kgo.SeedBrokers(strings.Split(bootstrap, ",")...),
+		kgo.AlwaysRetryEOF(), // A new connection that closes means a failed broker, not missing TLS.
 		kgo.ConsumeTopics(topic),
 		kgo.ConsumerGroup(group),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
@@ -82,6 +84,8 @@ func consume(ctx context.Context, bootstrap, topic, group string, remaining int)
 
 // recoverable reports whether the client recovers from err by retrying or by rejoining the group.
 func recoverable(err error) bool {
-	return kerr.IsRetriable(err) || errors.Is(err, kerr.UnknownMemberID) ||
+	var network net.Error
+	return errors.As(err, &network) || kgo.IsRetryableBrokerErr(err) ||
+		kerr.IsRetriable(err) || errors.Is(err, kerr.UnknownMemberID) ||
 		errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.RebalanceInProgress)
 }
