@@ -21,6 +21,7 @@ from samples import api, command
 
 HERE = Path(__file__).resolve().parent
 DRAIN_SECONDS = 90
+FEED_INTERVAL_SECONDS = 3
 
 
 def start(name: str, arguments: list[str], **options: Any) -> subprocess.Popen[bytes]:
@@ -44,6 +45,8 @@ class Application:
         self.sent: list[str] = []
         language, interface = name.split("-")
         self.is_module = interface == "module"
+        # Some samples wait for 100 lines, whereas a queue worker needs two requests per record.
+        self.lines_per_feed = 100 if interface == "http" or name == "node-kafka" else 1 if self.is_module else 7
         if self.is_module:
             queue = {"topics": [name], "backoff_ms": 0, "deliveries_max": 100}
             api(os.environ["OTTLA_URL"].removeprefix("http://"), "PUT", f"/v1/queues/{name}", queue)
@@ -62,9 +65,8 @@ class Application:
         self.producer = self.processes["produce"]
 
     def feed(self) -> None:
-        """Most samples wait for 100 lines, whereas a queue worker needs two requests per record."""
         first = len(self.sent)
-        values = [f"user{n % 7} {n}" for n in range(first, first + (1 if self.is_module else 50))]
+        values = [f"user{n % 7} {n}" for n in range(first, first + self.lines_per_feed)]
         self.sent += values
         lines = [json.dumps({"value": value}) for value in values] if self.is_module else values
         self.producer.stdin.write("".join(f"{line}\n" for line in lines).encode())
@@ -99,7 +101,7 @@ def host_samples(build: Path, names: list[str]) -> None:
         require("ended early", 0, lambda it: it.failures(lambda _, status: status is None))
         for application in applications:
             application.feed()
-        time.sleep(1)
+        time.sleep(FEED_INTERVAL_SECONDS)
     for application in applications:
         application.producer.stdin.close()
         Path(f"{application.name}.sent").write_text("\n".join(application.sent))
