@@ -18,6 +18,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 /// because a request that was forwarded to a paused node hangs.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
+/// The time for a proxy to close its port before a kill, because clients reconnect at once.
+const PORT_CLOSE_TIME: Duration = Duration::from_millis(100);
 /// The maximum number of partitions that are probed.
 const PROBED_PARTITIONS_MAX: usize = 8;
 
@@ -59,6 +61,10 @@ impl Outage {
         } else {
             (Action::Isolate, "isolated")
         };
+        if step.kind == FaultKind::Kill {
+            recorder.dead_node.send_replace(Some(node));
+            sleep(PORT_CLOSE_TIME).await;
+        }
         let fault = recorder.add_fault(step.kind, Some(node), describe(verb, node, role, &led));
         cluster.apply(node, action).await?;
         let others = client.with_brokers(&cluster.addresses_except(node), client.timeout());

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// The maximum number of requests, written records, delivered spans and offsets in a history.
@@ -19,6 +20,8 @@ pub(super) const OBSERVATIONS_MAX: usize = 2_000_000;
 pub(super) struct Recorder {
     start: Instant,
     state: Mutex<State>,
+    /// The node that is dead, or about to be killed.
+    pub(super) dead_node: watch::Sender<Option<u64>>,
 }
 
 #[derive(Debug, Default)]
@@ -54,7 +57,11 @@ pub(super) struct Pending {
 
 impl Recorder {
     pub(super) fn new() -> Arc<Self> {
-        Arc::new(Self { start: Instant::now(), state: Mutex::default() })
+        Arc::new(Self {
+            start: Instant::now(),
+            state: Mutex::default(),
+            dead_node: watch::Sender::default(),
+        })
     }
 
     pub(super) fn now(&self) -> Duration {

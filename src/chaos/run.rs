@@ -197,6 +197,7 @@ async fn heal(
     for node in NODES {
         cluster.apply(node, Action::Heal).await.map_err(Interrupt::Test)?;
     }
+    recorder.dead_node.send_replace(None);
     let health = timeout(HEAL_TIMEOUT, cluster.wait_until_healthy(client)).await;
     let health = health.unwrap_or_else(|_elapsed| {
         let message = format!("not healthy {} s after a fault", HEAL_TIMEOUT.as_secs());

@@ -39,8 +39,9 @@ pub(super) const REPLAY_AFTER_RESTART: Mistake = (
 );
 pub(super) const NO_HTTP_RETRY: Mistake = (
     FindingKind::GaveUp,
-    "Retry with an Idempotency-Key after connection errors and retriable errors, also those inside \
-     a 207 response, for longer than an outage lasts: docs/develop/http.md#retries-and-idempotence",
+    "Retry with a backoff for longer than an outage lasts, after connection errors and retriable \
+     errors, also those inside a 207 response, and finish the retries before exiting. An \
+     Idempotency-Key makes them safe: docs/develop/http.md#retries-and-idempotence",
 );
 pub(super) const NO_KAFKA_RETRY: Mistake = (
     FindingKind::GaveUp,

@@ -35,6 +35,7 @@ pub(crate) use peer_proxy::CAN_ISOLATE;
 pub(crate) use plan::{
     Advertised, DEFAULT_DATA_DIR, Plan, STABLE_HTTP, default_addresses, start_command,
 };
+pub(crate) use ports::Reservations;
 pub(crate) use state::Action;
 pub(crate) use temporary::{ClusterAuthMode, TemporaryCluster, TemporaryClusterOptions};
 

@@ -17,18 +17,18 @@ const CAN_SHARE: bool = cfg!(target_os = "linux");
 
 /// The reserved ports by address, which are released on drop.
 #[derive(Debug, Default)]
-pub(super) struct Reservations(BTreeMap<String, TcpSocket>);
+pub(crate) struct Reservations(BTreeMap<String, TcpSocket>);
 
 impl Reservations {
     /// Reserves `address`. Fails if a program listens there.
-    pub(super) fn reserve(&mut self, address: &str) -> io::Result<()> {
+    pub(crate) fn reserve(&mut self, address: &str) -> io::Result<()> {
         let resolved = std::net::TcpListener::bind(address)?.local_addr()?;
         self.0.insert(address.to_owned(), bind(resolved)?);
         Ok(())
     }
 
     /// Reserves a free port on 127.0.0.1, and returns its address.
-    pub(super) fn reserve_any(&mut self) -> io::Result<SocketAddr> {
+    pub(crate) fn reserve_any(&mut self) -> io::Result<SocketAddr> {
         let port = if CAN_SHARE { 0 } else { server::free_port()?.local_addr()?.port() };
         let socket = bind((Ipv4Addr::LOCALHOST, port).into())?;
         let address = socket.local_addr()?;
@@ -37,7 +37,7 @@ impl Reservations {
     }
 
     /// Lets a listener bind `address`.
-    pub(super) fn unlock(&mut self, address: &str) -> io::Result<()> {
+    pub(crate) fn unlock(&mut self, address: &str) -> io::Result<()> {
         if !CAN_SHARE {
             self.0.remove(address);
         }
