@@ -1,4 +1,4 @@
-//! `ottla chaos`: runs a program against a temporary cluster under faults, and reports its mistakes.
+//! `ottla chaos`: runs a program against a cluster under faults, and reports its mistakes.
 //!
 //! ```text
 //!   program ──► proxy ──► nodes ◄── outage ◄── schedule

@@ -83,7 +83,10 @@ pub(in crate::chaos) fn note_missing_faults(
     });
     let names: Vec<String> = names.collect();
     if !names.is_empty() {
-        verdict.notes.push(format!("The traffic ended before these faults: {}.", names.join(", ")));
+        verdict.notes.push(format!(
+            "Not tested, because the run or its traffic was too short: {}.",
+            names.join(", ")
+        ));
     }
 }
 
