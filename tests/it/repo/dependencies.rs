@@ -73,6 +73,8 @@ fn only_the_platform_layers_use_proc_and_sys() {
         // Other systems refuse to isolate a node, and have no network namespaces.
         "src/commands/demo/peer_proxy/socket_owner.rs",
         "src/commands/demo/control/socket.rs",
+        // Other systems adopt no orphans, so only the process group is killed there.
+        "src/chaos/supervisor.rs",
     ]
     .map(Path::new);
     let violations: Vec<String> =

@@ -13,8 +13,10 @@ const EXEMPT_LINES: &[&str] = &["\"/proc/", "\"/sys/", "stdin().is_terminal()"];
 /// The sources that may read directly, by the start of their path, each with what it reads.
 const EXEMPT_SOURCES: &[(&str, &str)] = &[
     ("schema/src/avro/resolve.rs", "a text in memory, without its comments"),
+    ("server/broker/src/monitor/history/file.rs", "the events that the node wrote"),
     ("server/core/src/process", "the kernel's statistics"),
     ("server/core/src/security/folder/files.rs", "nothing; it syncs a directory"),
+    ("src/chaos/supervisor.rs", "the kernel's table of processes"),
     ("src/cli/output.rs", "the answer to a prompt"),
     ("src/commands/demo/child.rs", "the log of a node"),
     ("src/commands/demo/peer_proxy/socket_owner.rs", "the kernel's table of connections"),
