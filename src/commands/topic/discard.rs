@@ -86,7 +86,7 @@ pub(super) async fn run(
         let ranges: Vec<_> =
             ranges.map(|it| format!("{} to {}", it.first_offset, it.last_offset)).collect();
         if ranges.is_empty() {
-            format!("{name} partition {partition}: discarded damaged entries that had no records")
+            format!("{name} partition {partition}: replaced damaged entries; no offsets were lost")
         } else {
             format!("{name} partition {partition}: discarded offsets {}", ranges.join(", "))
         }

@@ -114,9 +114,15 @@ impl Losses {
             },
         };
         if let Some(manifest) = tier.as_ref().filter(|it| it.is_active && current.is_none()) {
-            let saved = Box::pin(salvage(replica, self.replicas.remote_tier(), manifest)).await?;
+            let has_tail = planned.iter().any(|it| it.filling.is_tail());
+            let remote = self.replicas.remote_tier();
+            let saved = Box::pin(salvage(replica, remote, manifest, has_tail)).await?;
             let plan = move || io::Result::Ok((replan(&saved, &planned)?, saved));
             (planned, replica) = blocking(plan).await??;
+            if planned.is_empty() {
+                drop(patching);
+                return Box::pin(self.resume_salvaged(group, offset)).await.map(Discard::Done);
+            }
             if let Err(reason) = check(&planned, is_lost, call) {
                 return Ok(Discard::Refused(reason));
             }
@@ -161,20 +167,41 @@ impl Losses {
         self.replicas.remote_tier().add_event("offsets-discarded", text);
     }
 
-    /// Lets all replicas continue with the stand-ins.
-    async fn resume(&self, receipt: Receipt, offset: u64) -> io::Result<AcceptedLoss> {
-        let group = receipt.group;
-        let mut loss = receipt.loss.clone();
+    /// Lets all replicas continue with the entries that the tier has provided.
+    async fn resume_salvaged(&self, group: GroupId, offset: u64) -> io::Result<AcceptedLoss> {
+        let (name, node) = (self.router.name_of(group), self.router.id());
+        let text = format!("{name} was healed from the tier at offset {offset} on node {node}");
+        tracing::warn!("{text}");
+        self.replicas.remote_tier().add_event("replica-healed", text.clone());
+        self.reopen_patched(group).await?;
+        self.heal_peers(group, offset, Instant::now() + SETTLE_WAIT).await;
+        Ok(AcceptedLoss { offsets: Vec::new(), notes: vec![text] })
+    }
+
+    /// Reopens the local replica, and returns whether its log is intact.
+    async fn reopen_patched(&self, group: GroupId) -> io::Result<bool> {
         if let Some(replicated) = self.replicas.replicated(group) {
             replicated.counts.forget_all();
         }
         let is_intact = matches!(Box::pin(self.healer.heal(group)).await?, Verdict::Intact);
         self.healer.reopen(group);
-        let deadline = Instant::now() + SETTLE_WAIT;
+        Ok(is_intact)
+    }
+
+    async fn heal_peers(&self, group: GroupId, offset: u64, deadline: Instant) {
         let mut peers = self.target(group).map(|it| it.candidates).unwrap_or_default();
         peers.retain(|peer| *peer != self.router.id());
         let heal = |peer| self.router.call_broker(peer, group, HealAt(offset), deadline);
         join_all(peers.into_iter().map(heal)).await;
+    }
+
+    /// Lets all replicas continue with the stand-ins.
+    async fn resume(&self, receipt: Receipt, offset: u64) -> io::Result<AcceptedLoss> {
+        let group = receipt.group;
+        let mut loss = receipt.loss.clone();
+        let is_intact = self.reopen_patched(group).await?;
+        let deadline = Instant::now() + SETTLE_WAIT;
+        self.heal_peers(group, offset, deadline).await;
         if (is_intact || self.is_running(group))
             && let Err(error) = self.settle(receipt, deadline).await
         {
@@ -215,9 +242,6 @@ fn omit_uploaded(planned: &mut Vec<Planned>, uploaded_end: u64) {
 
 /// Returns the reason to refuse a discard, if there is one.
 fn check(planned: &[Planned], is_lost: bool, call: DiscardEntries) -> Result<(), String> {
-    if planned.is_empty() {
-        return Err("the records were restored from the tier, so nothing is discarded".to_owned());
-    }
     if !is_lost && !call.ignores_silence {
         return Err(format!(
             "the damaged entries may be intact on a replica or in a tier that could not be read; {FORCE}"

@@ -10,29 +10,38 @@ use server_core::tasks::blocking;
 use server_core::tier::{RemoteTier, Tier};
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 use storage::StoredEntry;
+use tokio::time::{Instant, timeout_at};
 
 /// The stand-ins of a tail need one entry for the skipped offsets, and one for the list of objects.
 const TAIL_ENTRIES_MIN: u64 = 2;
+/// The time for all downloads, during which no other log heals. Filled holes outlast a timeout.
+const DOWNLOAD_WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// Fills holes from the objects in `manifest`, and makes room for that list in a lost tail. Returns
-/// the replica with its remaining damage. The caller holds the healer's lock.
+/// Fills holes from the objects in `manifest`, and makes room for that list in a tail that is being
+/// discarded. Returns the replica with its remaining damage. The caller holds the healer's lock.
 pub(super) async fn salvage(
     replica: DamagedReplica,
     remote: &Arc<RemoteTier>,
     manifest: &Tier,
+    discards_tail: bool,
 ) -> io::Result<DamagedReplica> {
     let (applied_end, mut replica) = blocking(move || (replica.applied_end(), replica)).await?;
     let applied_end = applied_end?;
+    let deadline = Instant::now() + DOWNLOAD_WAIT_MAX;
     // Only a committed entry is certain to be the one that was uploaded.
     for hole in replica.damage.holes.iter().filter(|it| it.entries.end <= applied_end) {
-        let entries = uploaded_entries(remote, manifest, hole).await;
+        let entries =
+            timeout_at(deadline, uploaded_entries(remote, manifest, hole)).await.map_err(
+                |_elapsed| io::Error::other("the tier has not provided its records in time"),
+            )?;
         if let Some(entries) = entries.filter(|it| it.iter().all(is_same_term)) {
             patch(&replica.store, replica.group, hole, entries).await?;
         }
     }
     blocking(move || {
-        if let Some(tail) = replica.damage.tail {
+        if let Some(tail) = replica.damage.tail.filter(|_| discards_tail) {
             replica.store.extend_lost_tail(replica.group, tail.from.plus(TAIL_ENTRIES_MIN))?;
         }
         replica.damage = replica.store.damage(replica.group)?;
