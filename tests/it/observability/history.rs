@@ -32,9 +32,9 @@ async fn check_faults(pauses: &[bool]) {
         let fault_ms = now_ms();
         let is_election = |it: &&EventView| it.kind == "leader" && it.at_ms >= fault_ms;
         if *is_pause {
-            cluster.pause(victim).await
+            cluster.pause(victim).await;
         } else {
-            cluster.kill(victim)
+            cluster.kill(victim);
         }
         let history = History::when(&cluster, (victim + 1) % 3, "", |it| {
             let leader = it.events.iter().rfind(is_election);
@@ -46,9 +46,9 @@ async fn check_faults(pauses: &[bool]) {
         assert_eq!(reports_of_outage(&history, id, election.at_ms).len(), 1, "{history:#?}");
         faults.push((id, now_ms()));
         if *is_pause {
-            cluster.resume(victim)
+            cluster.resume(victim);
         } else {
-            cluster.start_node(victim)
+            cluster.start_node(victim);
         }
         cluster.wait_until_healthy().await;
         saved_history(&cluster).await;

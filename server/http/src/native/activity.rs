@@ -48,6 +48,7 @@ pub(super) struct EventsParams {
 
 /// A list of events in the cluster.
 #[derive(Debug, Serialize, ToSchema)]
+#[expect(clippy::struct_field_names, reason = "both names are part of the API")]
 pub(super) struct Events {
     /// The events of all nodes that responded, oldest first.
     events: Vec<EventView>,
