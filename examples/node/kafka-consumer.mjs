@@ -1,9 +1,11 @@
 // Prints the values of a topic as a member of a consumer group, with KafkaJS.
 
+import { setTimeout as sleep } from 'node:timers/promises'
 import kafkajs from 'kafkajs'
 import { fail, print } from './stdio.mjs'
 
 const { Kafka, logLevel } = kafkajs
+const LEAVE_TIMEOUT_MS = 10_000
 
 const [bootstrap, topic, groupId, count] = process.argv.slice(2)
 if (!groupId || (count !== undefined && !/^\d+$/.test(count))) {
@@ -22,7 +24,7 @@ function consume(remaining) {
     for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, resolve)
     consumer.on(consumer.events.CRASH, ({ payload }) => payload.restart || reject(payload.error))
 
-    async function eachBatch({ batch }) {
+    async function eachBatch({ batch, commitOffsetsIfNecessary }) {
       const messages = batch.messages.slice(0, remaining)
       if (messages.length === 0) return
       remaining -= messages.length
@@ -35,7 +37,8 @@ function consume(remaining) {
       try {
         // Committing after processing gives at-least-once delivery. The offset is that of the next record.
         const offset = String(BigInt(messages.at(-1).offset) + 1n)
-        await consumer.commitOffsets([{ topic, partition: batch.partition, offset }])
+        // If this fails after a rebalance, the client rejoins. With consumer.commitOffsets it crashes.
+        await commitOffsetsIfNecessary({ topics: [{ topic, partitions: [{ partition: batch.partition, offset }] }] })
       } finally {
         if (remaining === 0) resolve()
       }
@@ -51,5 +54,7 @@ try {
 } catch (error) {
   fail(error)
 } finally {
-  await consumer.disconnect() // Leaves the group.
+  // Disconnecting leaves the group. After a failover, KafkaJS can keep the process alive regardless.
+  await Promise.race([consumer.disconnect(), sleep(LEAVE_TIMEOUT_MS)])
+  process.exit()
 }
