@@ -45,7 +45,7 @@ export async function timeline(browser, ottla, accessible, pictures) {
         const page = await browser.open();
         await page.goto(`${base}/#/timeline`);
         await page.locator('.outage', { hasText: 'Broker 3 was unreachable' }).last().waitFor();
-        const lost = page.locator('.lanes .gap', { hasText: 'its history file was damaged' });
+        const lost = page.locator('.lanes .gap', { hasText: /broker 2 are lost: .*damaged/ });
         const unobserved = page.locator('.lanes .gap', { hasText: 'no reachable broker observed the cluster' }).last();
         const [one, all] = [await lost.boundingBox(), await unobserved.boundingBox()];
         assert.deepEqual([all.height / one.height, (one.y - all.y) / one.height].map(Math.round), [3, 1]);

@@ -105,7 +105,7 @@ impl Monitor {
         live: LiveConfig,
     ) -> Self {
         let node = router.id();
-        let events = Recorder::new(node.0, Arc::clone(&cluster));
+        let events = Recorder::new(node.0, Arc::clone(&cluster), replicas.store().clone());
         Self {
             router,
             replicas,

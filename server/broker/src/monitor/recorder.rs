@@ -10,6 +10,7 @@ use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::{DiskState, Store};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -36,6 +37,7 @@ enum State {
 pub(super) struct Recorder {
     node: u64,
     cluster: Arc<Cluster>,
+    store: Store,
     started_at: Instant,
     state: Mutex<State>,
     loaded: CancellationToken,
@@ -48,10 +50,11 @@ fn time_of(at: Instant, now_ms: i64) -> i64 {
 }
 
 impl Recorder {
-    pub(super) fn new(node: u64, cluster: Arc<Cluster>) -> Self {
+    pub(super) fn new(node: u64, cluster: Arc<Cluster>, store: Store) -> Self {
         Self {
             node,
             cluster,
+            store,
             started_at: Instant::now(),
             state: Mutex::new(State::Loading(Vec::new())),
             loaded: CancellationToken::new(),
@@ -197,8 +200,9 @@ impl Recorder {
             flush_at.get_or_insert(Instant::now() + FLUSH_DELAY);
         }
         let must_flush = flush_at.take_if(|at| *at <= Instant::now()).is_some();
+        let is_disk_full = self.store.space().state == DiskState::Full;
         let write = move || {
-            batch.map_or(Ok(()), |batch| file.write(&batch))?;
+            batch.map_or(Ok(()), |batch| file.write(&batch, is_disk_full))?;
             if must_flush { file.flush() } else { Ok(()) }
         };
         blocking(write).await?

@@ -76,10 +76,13 @@ impl HistoryFile {
         Stored(lines)
     }
 
-    /// Writes a batch. After an error, the next batch must be a rewrite.
-    pub(crate) fn write(&self, batch: &Batch) -> io::Result<()> {
+    /// Writes a batch. After an error, the next batch must be a rewrite. A rewrite needs a second
+    /// copy, which must not take the last bytes of a full disk from the store.
+    pub(crate) fn write(&self, batch: &Batch, is_disk_full: bool) -> io::Result<()> {
         let text: String = batch.lines.iter().map(encode).collect();
-        let written = if batch.is_rewrite {
+        let written = if batch.is_rewrite && is_disk_full {
+            Err(io::Error::from(io::ErrorKind::StorageFull))
+        } else if batch.is_rewrite {
             self.replace(&text)
         } else {
             File::options()

@@ -23,7 +23,8 @@ pub struct EventGap {
     pub number: u64,
     /// Always `gap`.
     pub kind: &'static str,
-    /// `unobserved`, `unreachable`, `evicted`, `lost`, `removed`, `truncated` or `unknown-id`.
+    /// `unobserved`, `unreachable`, `evicted`, `lost`, `unsaved`, `removed`, `truncated` or
+    /// `unknown-id`.
     pub reason: &'static str,
     /// A human-readable description of the gap.
     pub text: String,
@@ -99,12 +100,23 @@ fn of_node(
     };
     for record in report.records.iter().filter(is_new) {
         if let Fact::Lost { from_ms } = record.fact {
-            let cause = "its history file was damaged, missing or not writable";
+            let cause = match from_ms {
+                Some(_) => "its history file was damaged or not writable",
+                None => "it ran version 0.5 or earlier, or its history file was damaged",
+            };
             gaps.push(lost(record, cause).starting_at(from_ms));
         } else if let Fact::Absent { from_ms } = record.fact
             && has_run_between(from_ms, record.event.at_ms)
         {
             gaps.push(lost(record, "it ran without storing them").starting_at(Some(from_ms)));
+        } else if let Fact::Absent { from_ms } = record.fact
+            && let Some(crash) =
+                outages.iter().find(|it| it.node == node && it.is_crash_before(record.event.at_ms))
+        {
+            // A node that was isolated has saved events after the start of its outage.
+            let to_ms = if from_ms <= crash.from_ms { crash.from_ms } else { record.event.at_ms };
+            let text = format!("node {node} may not have saved its last events before a crash");
+            gaps.push(EventGap::new("unsaved", node, to_ms, text).starting_at(Some(from_ms)));
         }
     }
     gaps

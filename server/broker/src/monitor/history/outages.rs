@@ -44,6 +44,11 @@ impl<'a> Outage<'a> {
         start.into_iter().chain(end).map(|record| &record.event).collect()
     }
 
+    /// Returns whether the node found at its start at `at_ms` that this outage was a crash.
+    pub(super) fn is_crash_before(&self, at_ms: i64) -> bool {
+        self.proofs.iter().any(|it| it.fact == Fact::Crashed && it.event.at_ms == at_ms)
+    }
+
     fn lasts_beyond(&self, at_ms: i64) -> bool {
         self.to_ms.is_none_or(|to_ms| to_ms > at_ms)
     }

@@ -55,10 +55,12 @@ impl Nodes {
     }
 }
 
+/// Omits the gap that precedes every crash, which has its own test.
 fn summarize(timeline: &Timeline) -> String {
     let events = timeline.events.iter().map(|it| format!("{} {}", it.at_ms, it.kind));
     let gap = |it: &EventGap| format!("{}..{} {}", it.from_ms.unwrap_or(0), it.at_ms, it.reason);
-    let all: Vec<String> = events.chain(timeline.gaps.iter().map(gap)).collect();
+    let gaps = timeline.gaps.iter().filter(|it| it.reason != "unsaved");
+    let all: Vec<String> = events.chain(gaps.map(gap)).collect();
     all.join(", ").replace("broker-", "")
 }
 
@@ -100,6 +102,16 @@ fn each_fault_and_each_gap_is_listed_once() {
         assert_eq!(nodes.follow(&mut position), expected, "{name}");
         assert_eq!(nodes.follow(&mut position), "", "{name}");
     }
+}
+
+#[test]
+fn the_time_from_the_last_saved_event_to_a_crash_is_a_gap() {
+    let mut nodes = Nodes::new();
+    nodes.run("5 3 leader, 10 1 down 3, 20 3 restarts, 30 3 stops, 31 1 down 3, 40 3 restarts");
+    let position = EventPosition::since(1);
+    let gaps = merge(&nodes.reports(&position), position, 99, 0).gaps;
+    let gaps: Vec<_> = gaps.iter().map(|it| (it.reason, it.node, it.from_ms, it.at_ms)).collect();
+    assert_eq!(gaps, [("unsaved", 3, Some(5), 10)]);
 }
 
 #[test]
@@ -166,7 +178,7 @@ fn damage_at_any_byte_is_a_gap_that_covers_the_lost_events() {
     assert_eq!((file.read(false).0, file.read(true).0), (vec![], vec![None]));
     let mut nodes = Nodes::new();
     nodes.run("10 1 disk, 20 1 disk, 30 1 disk");
-    file.write(&nodes.0.get_mut(&1).unwrap().take_batch().unwrap()).unwrap();
+    file.write(&nodes.0.get_mut(&1).unwrap().take_batch().unwrap(), false).unwrap();
     let intact = fs::read(&path).unwrap();
     for index in 0..intact.len() {
         let mut bytes = intact.clone();
@@ -175,7 +187,8 @@ fn damage_at_any_byte_is_a_gap_that_covers_the_lost_events() {
         nodes.0.insert(1, EventLog::restore(1, file.read(true), 40));
         nodes.run("50 1 restarts");
         let position = EventPosition::since(0);
-        let Timeline { events, gaps, .. } = merge(&nodes.reports(&position), position, 99, 0);
+        let Timeline { events, mut gaps, .. } = merge(&nodes.reports(&position), position, 99, 0);
+        gaps.retain(|gap| gap.reason != "unsaved");
         assert_eq!((gaps.len(), gaps[0].reason), (1, "lost"), "{index}");
         for at_ms in [10, 20, 30] {
             let is_in_gap = gaps[0].from_ms < Some(at_ms) && at_ms < gaps[0].at_ms;
@@ -189,13 +202,10 @@ fn a_failed_write_is_a_gap_until_a_rewrite_succeeds() {
     let dir = tempfile::tempdir().unwrap();
     let file = HistoryFile::in_dir(dir.path());
     let batch = EventLog::restore(1, Stored::default(), 0).take_batch().unwrap();
-    file.write(&batch).unwrap();
-    let obstacle = dir.path().join("events.new");
-    fs::create_dir(&obstacle).unwrap();
-    file.write(&batch).unwrap_err();
+    file.write(&batch, false).unwrap();
+    file.write(&batch, true).unwrap_err();
     assert!(matches!(file.read(true).0[..], [Some(Line::Record(_)), None]));
-    fs::remove_dir(obstacle).unwrap();
-    file.write(&batch).unwrap();
+    file.write(&batch, false).unwrap();
     assert!(matches!(file.read(true).0[..], [Some(Line::Record(_))]));
 }
 

@@ -49,15 +49,17 @@ pub(crate) fn merge(
     Timeline { events: events.into_iter().cloned().collect(), gaps, position }
 }
 
-/// Returns the position after the event with the id `NODE:NUMBER`, if a report has it.
+/// Returns the position after the event with the id `NODE:NUMBER`, if a report has it. The id does
+/// not show what the reader has from other nodes, so their records repeat if in doubt.
 pub(crate) fn position_after(reports: &Reports, id: &str) -> Option<EventPosition> {
     let (node, number) = id.split_once(':')?;
     let number: u64 = number.parse().ok()?;
     let records = &reports.get(&node.parse().ok()?)?.as_ref()?.records;
-    let event = &records.iter().rfind(|it| it.event.number == number)?.event;
+    let named = records.iter().rfind(|it| it.event.number == number)?;
+    let is_passed = |it: &&Record| it.event <= named.event && it.recorded_ms <= named.recorded_ms;
     let last = reports.iter().filter_map(|(node, report)| {
-        let passed = report.as_ref()?.records.iter().take_while(|it| it.event <= *event);
+        let passed = report.as_ref()?.records.iter().take_while(is_passed);
         Some((*node, passed.last()?.key()))
     });
-    Some(EventPosition { since_ms: event.at_ms, last: last.collect() })
+    Some(EventPosition { since_ms: 0, last: last.collect() })
 }

@@ -59,7 +59,7 @@ export function ratesOfAll(activity, field, outages, unknownFrom, historyGaps = 
     const start = Math.max(...starts.filter((at) => at <= Math.min(...starts) + STEP_MS));
     const isLost = (/** @type {import('./events.js').Outage} */ { broker, from, to }) =>
         to === null ||
-        historyGaps.some((gap) => gap.node === broker && gap.reason !== 'evicted' && (gap.from_ms ?? from) <= from && from <= gap.at_ms);
+        historyGaps.some((gap) => gap.node === broker && !['evicted', 'unsaved'].includes(gap.reason) && (gap.from_ms ?? from) <= from && from <= gap.at_ms);
     const gaps = outages.filter(isLost).map(({ broker, from }) => {
         const samples = brokers.find(([id]) => id === broker)?.[1] ?? [];
         return [samples.findLast((sample) => sample.at_ms <= from + STEP_MS)?.at_ms ?? -Infinity, from];

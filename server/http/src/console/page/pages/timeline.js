@@ -110,8 +110,8 @@ export default function Timeline({ route, cluster }) {
     const seconds = Number(query.get('span') ?? whole);
     const [chosenFrom, chosenTo] = [Number(query.get('from')), Number(query.get('to'))];
     const now = Date.now();
-    // The browser's clock may be behind the cluster's.
-    const to = chosenTo || Math.max(now, live.data?.events.at(-1)?.at_ms ?? now);
+    // The browser's clock may be behind the cluster's, but an event in the far future must not hide the present.
+    const to = chosenTo || Math.max(now, Math.min(live.data?.events.at(-1)?.at_ms ?? now, now + (seconds * 1000) / 2));
     const from = chosenFrom || to - seconds * 1000;
     const filter = (query.get('filter') ?? '').toLowerCase();
     const has = (/** @type {Event} */ event) =>
