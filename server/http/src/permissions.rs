@@ -196,11 +196,6 @@ const ROUTE_PERMISSIONS: &[(&str, &str, RequiredPermission)] = &[
     ("DELETE", "/v1/topics/{topic}", RequiredPermission::Topic(Delete)),
     ("GET", "/v1/topics/{topic}/config", RequiredPermission::Topic(DescribeConfigs)),
     ("PATCH", "/v1/topics/{topic}/config", RequiredPermission::Topic(AlterConfigs)),
-    (
-        "GET",
-        "/v1/topics/{topic}/partitions/{partition}/consumers",
-        RequiredPermission::Topic(Describe),
-    ),
     ("HEAD", "/v1/topics/{topic}/partitions/{partition}", RequiredPermission::Topic(Describe)),
     ("POST", "/v1/topics/{topic}/partitions/{partition}/trim", RequiredPermission::Topic(Delete)),
     (

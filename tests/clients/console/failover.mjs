@@ -46,6 +46,7 @@ async function behindForward(page, nodes, foreign) {
 
     await page.getByRole('button', { name: 'Produce' }).click();
     await page.getByLabel('Value', { exact: true }).fill('only once');
+    await page.getByRole('dialog').getByLabel('Partition').fill('0');
     forward.losesResponse = true;
     const send = page.getByRole('dialog').getByRole('button', { name: 'Produce' });
     await send.click();
@@ -95,12 +96,14 @@ async function hungNode(page, nodes, foreign, inspect) {
     } finally {
         process.kill(nodes[0].pid, 'SIGKILL');
     }
+    // The record would close once the page learns that its partition has no leader.
+    await page.route('**/v1/topics/orders', () => {});
     process.kill(nodes[1].pid, 'SIGKILL');
     await page.getByText(/^Unknown for the groups of \d+ unavailable coordinators/).waitFor();
     await page.getByRole('listitem').filter({ hasText: /mailer\s*unknown/ }).waitFor();
     await inspect(page, 'unknown consumers');
     process.kill(nodes[2].pid, 'SIGKILL');
-    await page.getByText('This browser can reach no other broker').waitFor();
+    await page.getByText('No other broker confirmed').waitFor();
 }
 
 /** Kills the node of a console with a login, which must not reach any other address.
@@ -125,9 +128,9 @@ export async function securedFailover(page, node, password) {
     console.log('console: failover (to another node, without the login)');
 }
 
-/** @param {string} ottla @param {string | undefined} sources @param {Inspect} inspect */
-export async function failover(ottla, sources, inspect) {
-    const [{ nodes, stop }, foreign, browser] = await Promise.all([cluster(ottla), startNode(ottla), browse(sources)]);
+/** @param {string} ottla @param {Inspect} inspect */
+export async function failover(ottla, inspect) {
+    const [{ nodes, stop }, foreign, browser] = await Promise.all([cluster(ottla), startNode(ottla), browse()]);
     try {
         const base = `http://${nodes[0].http}/v1`;
         await api(`${base}/topics/orders`, 'PUT', { partitions: 1, replication_factor: 3 });

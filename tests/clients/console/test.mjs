@@ -62,7 +62,7 @@ const check = (is, what) => {
 };
 
 if (values.suite === 'console-failover') {
-    await failover(positionals[0], values.sources, accessible);
+    await failover(positionals[0], accessible);
     finish();
 }
 const nodes = await cluster(positionals[0]);
@@ -332,7 +332,8 @@ async function login() {
         await page.getByRole('button', { name: 'Log out' }).click();
         await dialog.waitFor();
         await restrictedUser(own, `https://${closed.nodes[0].http}`, password);
-        await securedFailover(page, closed.nodes[0], password);
+        // The probes of other nodes fail in a page that is served by request interception.
+        if (!values.sources) await securedFailover(page, closed.nodes[0], password);
         // Requests are refused until somebody has logged in, and some are cut off while the browser learns to bear the certificate.
         const others = own.errors.filter((error) => !error.includes('Failed to load resource'));
         check(others.length === 0, others.join('; '));

@@ -89,6 +89,7 @@ impl Serve<GetPartitionCommits> for ConsumerGroups {
                 let stored = offsets.get(&at).filter(|stored| stored.topic_id == topic_id);
                 let is_reader = stored.is_some()
                     || group.members().any(|(_, member)| member.owned().contains(&at))
+                    || group.members().any(|(_, member)| member.target().contains(&at))
                     || groups.classic(name).is_ok_and(|classic| {
                         classic_members(classic).iter().any(|(it, _)| it.assigned.contains(&place))
                     });

@@ -6,7 +6,7 @@ use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages
 use protocol::TopicPartition;
 use protocol::batch::RecordRef;
 use serde::{Deserialize, Serialize};
-use server_core::error::Error;
+use server_core::error::{Error, ErrorKind};
 use server_core::queue::{Arrival, RecordProgress};
 use std::collections::BTreeMap;
 use tokio::time::Instant;
@@ -65,7 +65,7 @@ impl Serve<GetRecordProgress> for Queues {
         for name in &queues {
             match self.current_leader(name, target) {
                 Ok(leader) => leaders.push(leader),
-                Err(NotServed::Failed(_)) => {}
+                Err(NotServed::Failed(error)) if error.kind == ErrorKind::UnknownQueue => {}
                 Err(error) => return Err(error),
             }
         }

@@ -136,7 +136,7 @@ export function Failover({ cluster, error }) {
         return html`<p class="notice bad" role="alert">This address now leads to another cluster, so this page is out of date. Reload it to open that cluster.${link}</p>`;
     }
     if (cluster && (kind === 'down' || error)) {
-        const advice = kind === 'down' && (link || ' This browser can reach no other broker of the cluster.');
+        const advice = kind === 'down' && (link || ' No other broker confirmed that it can take over.');
         return html`<p class="notice bad" role="alert">Broker ${cluster.node}, which serves this console, is not responding. This page may be out of date.${advice}</p>`;
     }
     if (kind === 'no-quorum' && standby?.has_quorum) {

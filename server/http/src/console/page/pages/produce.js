@@ -1,7 +1,7 @@
 // @ts-check
 /** A dialog that appends a record: a new one, or one that is there once more. */
 
-import { call, path } from '../api.js';
+import { call, get, path } from '../api.js';
 import { DELIVER_AT, deliveryTime, due } from '../delivery-time.js';
 import { html, useRef, useState } from '../html.js';
 import { Action, Field } from '../parts.js';
@@ -32,6 +32,15 @@ function localInput(ms) {
     return new Date(at - new Date(at).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
 }
 
+/** Returns the headers that make a write safe to repeat. Unless the write names a partition, any
+ * partition may have to remember its key, so a topic with an offline partition gets none.
+ * @param {string} topic @param {string} partition @returns {Promise<{ [name: string]: string }>} */
+async function retryHeaders(topic, partition) {
+    const view = partition === '' ? await get(`v1/topics/${path(topic)}`).catch(() => null) : null;
+    if (view?.partitions.some((/** @type {{ leader: number | null }} */ it) => it.leader === null)) return {};
+    return { 'idempotency-key': crypto.getRandomValues(new Uint32Array(4)).join('-') };
+}
+
 /** Says that a copy does not inherit the delivery time of its original.
  * @param {{ at: number, keep: () => void }} props */
 const OriginalTime = ({ at, keep }) =>
@@ -49,7 +58,7 @@ export function Produce({ topic, record, partitions, close }) {
     const before = lines(copiedHeaders);
     const [headers, setHeaders] = useState(before);
     const [deliverAt, setDeliverAt] = useState('');
-    const attempt = useRef(/** @type {{ content: string, key: string } | null} */ (null));
+    const attempt = useRef(/** @type {{ content: string, headers: { [name: string]: string } } | null} */ (null));
     const run = async () => {
         /** @type {{ [name: string]: unknown }} */
         const made = {
@@ -62,9 +71,9 @@ export function Produce({ topic, record, partitions, close }) {
         if (deliverAt !== '') made.deliver_at = new Date(deliverAt).toISOString();
         // After a lost response, the browser or the user sends the request again.
         const content = JSON.stringify([to, made]);
-        if (attempt.current?.content !== content) attempt.current = { content, key: crypto.getRandomValues(new Uint32Array(4)).join('-') };
-        const options = { body: { records: [made] }, headers: { 'idempotency-key': attempt.current.key } };
-        const answer = await call('POST', `v1/topics/${path(to)}/records`, options);
+        if (attempt.current?.content !== content) attempt.current = { content, headers: await retryHeaders(to, partition) };
+        const target = partition === '' ? path(to) : path(to, 'partitions', partition);
+        const answer = await call('POST', `v1/topics/${target}/records`, { body: { records: [made] }, headers: attempt.current.headers });
         const [written] = answer.offsets;
         if (written.message) throw new Error(written.message);
         attempt.current = null;

@@ -119,7 +119,8 @@ export default function Tail({ topic, partition, mayProduce }) {
                 );
             } catch (failure) {
                 if (mine.signal.aborted) return;
-                if (!isTransient(failure)) return setError(/** @type {Error} */ (failure));
+                setError(/** @type {Error} */ (failure));
+                if (!isTransient(failure)) return setGap(null);
             }
             setGap((before) => ({ from: before?.from ?? heardAt }));
             setTimeout(() => mine.signal.aborted || follow(), RETRY_MS);
@@ -142,6 +143,6 @@ export default function Tail({ topic, partition, mayProduce }) {
             <${ExportButtons} topic=${topic.name} records=${seen.records} />
         </div>
         <${Failure} error=${error} />
-        ${gap && !error && html`<p class="notice">The stream was interrupted. ${gap.to ? `Records from ${time(gap.from)} to ${time(gap.to)} may be missing here.` : 'Reconnecting …'}</p>`}
+        ${gap && html`<p class="notice">The stream was interrupted. ${gap.to ? `Records from ${time(gap.from)} to ${time(gap.to)} may be missing here.` : 'Reconnecting …'}</p>`}
         ${seen.records.length === 0 ? html`<${Empty}>Waiting for records …</${Empty}>` : html`<${RecordList} topic=${topic} records=${seen.records} mayProduce=${mayProduce} onOpen=${() => setPaused(true)} />`}`;
 }
