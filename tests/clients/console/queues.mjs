@@ -122,7 +122,7 @@ async function deadRecords(page, base, inspect) {
     await inspect(page, 'dead records');
     await button(page, 'Next page').click();
     await links.getByText('prints-0 at 51').click();
-    await page.getByText('print 51').waitFor();
+    await page.locator('.detail').getByText('print 51').waitFor();
     await page.goBack();
     await button(page, 'Redrive prints-0 at 51').click();
     assert.deepEqual(await links.allInnerTexts(), ['prints-0 at 50', 'prints-0 at 51']);
