@@ -3,7 +3,7 @@
 //! each of these is reported once. Every node reports outages, and the history merges them.
 
 use super::history::Fact;
-use super::presence::{Contact, Presence};
+use super::presence::{CONFIRM_AFTER, Contact, Presence};
 use super::recorder::Recorder;
 use super::{DELAY_PROBE_INTERVAL, Monitor};
 use parking_lot::Mutex;
@@ -23,6 +23,8 @@ const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 const METADATA_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a change of leader waits for its cause to be recorded.
 const CAUSE_DELAY: Duration = Duration::from_millis(200);
+/// The time without a controller after which the quorum counts as lost. An election takes less.
+const QUORUM_LOST_AFTER: Duration = Duration::from_secs(2);
 /// The time without running after which a node reports its own outage.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 /// The maximum number of simultaneous changes of one kind that get separate events. More are merged
@@ -50,6 +52,18 @@ fn coalesce(names: &[String]) -> Vec<String> {
     vec![format!("{first} and {} more", names.len() - NAMED_MAX)]
 }
 
+/// Replaces several coordinators by one name, because they would crowd out the partitions.
+fn merge_coordinators(mut names: Vec<String>) -> Vec<String> {
+    const PREFIX: &str = "coordinator ";
+    let numbers: Vec<String> =
+        names.iter().filter_map(|name| name.strip_prefix(PREFIX)).map(str::to_owned).collect();
+    if numbers.len() > 1 {
+        names.retain(|name| !name.starts_with(PREFIX));
+        names.push(format!("coordinators {}", coalesce(&numbers).join(", ")));
+    }
+    names
+}
+
 impl Recorder {
     /// Adds an event for each name, or a single merged event if there are many.
     fn add_each(&self, kind: &'static str, names: &[String], text: impl Fn(&str) -> String) {
@@ -68,14 +82,15 @@ struct EventStateSnapshot {
     /// index that it had acknowledged.
     regressions: BTreeMap<GroupId, (NodeId, Index)>,
     disk: DiskState,
-    controller: Option<NodeId>,
+    /// When a controller was last known, unless the quorum is lost.
+    controller_seen: Option<Instant>,
 }
 
 impl Monitor {
     /// Compares snapshots periodically and records the differences as events. Runs for the lifetime
     /// of the broker.
     pub(super) async fn watch_events(self: Arc<Self>) {
-        let mut previous = self.snapshot();
+        let mut previous = self.snapshot(None);
         loop {
             let is_after_failure =
                 timeout(SNAPSHOT_INTERVAL, self.peer_watch.failed.notified()).await.is_ok();
@@ -91,11 +106,15 @@ impl Monitor {
             for (kind, text) in self.replicas.remote_tier().take_events() {
                 self.events.add(kind, text);
             }
-            let current = self.snapshot();
+            let current = self.snapshot(previous.controller_seen);
             let has_won =
                 current.led.iter().any(|(group, term)| previous.led.get(group) != Some(term));
             if has_won {
                 sleep(CAUSE_DELAY).await;
+                self.observe_peers(false);
+                if self.peer_watch.presence.lock().0.has_suspect() {
+                    sleep(CONFIRM_AFTER).await;
+                }
             }
             self.observe_peers(has_won);
             self.record_node_events(&previous, &current);
@@ -154,7 +173,7 @@ impl Monitor {
         }
     }
 
-    fn snapshot(&self) -> EventStateSnapshot {
+    fn snapshot(&self, controller_seen: Option<Instant>) -> EventStateSnapshot {
         let node = self.router.node();
         let groups = node.groups();
         let led = groups.iter().filter_map(|group| match group.role() {
@@ -168,7 +187,10 @@ impl Monitor {
             regressions: regressions.collect(),
             stopped: node.broken().into_iter().map(|(group, _)| group).collect(),
             disk: self.replicas.store().space().state,
-            controller: self.cluster.controller(),
+            controller_seen: match self.cluster.controller() {
+                Some(_) => Some(Instant::now()),
+                None => controller_seen.filter(|at| at.elapsed() < QUORUM_LOST_AFTER),
+            },
         }
     }
 
@@ -180,7 +202,9 @@ impl Monitor {
         };
         let is_new = |(group, term): &(&GroupId, &u64)| previous.led.get(*group) != Some(*term);
         let led = current.led.iter().filter(is_new).map(|(group, _)| *group).collect();
-        events.add_each("leader", &names(led), |name| format!("node {node} leads {name}"));
+        events.add_each("leader", &merge_coordinators(names(led)), |name| {
+            format!("node {node} leads {name}")
+        });
         let stopped = current.stopped.difference(&previous.stopped).copied().collect();
         let text = |name: &str| format!("a replica on node {node} stopped: {name}");
         events.add_each("replica-stopped", &names(stopped), text);
@@ -194,7 +218,7 @@ impl Monitor {
                 events.add("replica-set-back", text);
             }
         }
-        match (previous.controller.is_some(), current.controller.is_some()) {
+        match (previous.controller_seen.is_some(), current.controller_seen.is_some()) {
             (true, false) => events.add(
                 "quorum-lost",
                 format!("node {node} has lost contact with the metadata quorum"),
@@ -259,6 +283,19 @@ impl Monitor {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn several_coordinators_share_one_event() {
+        for (names, merged) in [
+            ("coordinator 1;t-0", "coordinator 1;t-0"),
+            ("coordinator 1;t-0;coordinator 4", "t-0;coordinators 1, 4"),
+        ] {
+            assert_eq!(
+                merge_coordinators(names.split(';').map(str::to_owned).collect()).join(";"),
+                merged
+            );
+        }
+    }
 
     #[test]
     fn many_similar_events_are_coalesced() {

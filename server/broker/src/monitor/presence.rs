@@ -9,7 +9,7 @@ use tokio::time::Instant;
 /// The minimum time from a fault until its silence is noticed.
 const NOTICE_DELAY: Duration = Duration::from_millis(400);
 /// How long a suspicion must last. An isolated node loses all its peers within this time.
-const CONFIRM_AFTER: Duration = Duration::from_millis(300);
+pub(super) const CONFIRM_AFTER: Duration = Duration::from_millis(300);
 /// How long a silence that ended before its confirmation can explain an election.
 const LAPSE_RELEVANCE: Duration = Duration::from_secs(2);
 /// How long peers may take to connect after this node has started, resumed or regained a majority.
@@ -62,8 +62,14 @@ impl Presence {
         }
     }
 
-    /// Returns the facts to record, with their times. `has_won_election` proves contact with a
-    /// majority, and confirms suspicions at once so that they precede the change of leader.
+    /// Returns whether a suspicion awaits its confirmation.
+    pub(super) fn has_suspect(&self) -> bool {
+        self.0.values().any(|peer| matches!(peer.state, State::Suspect { .. }))
+    }
+
+    /// Returns the facts to record, with their times. `has_won_election` confirms a close or a past
+    /// silence at once, so that it precedes the change of leader. It does not confirm a current
+    /// silence, because this node may have been isolated since the election.
     pub(super) fn observe(
         &mut self,
         contacts: &BTreeMap<u64, Contact>,
@@ -129,7 +135,8 @@ impl Presence {
                 (peer.state, peer.since) = (next, now);
             }
             let State::Suspect { from, is_closed } = peer.state else { continue };
-            let is_due = has_won_election || now - peer.since >= CONFIRM_AFTER;
+            let is_due =
+                (has_won_election && (is_closed || responds)) || now - peer.since >= CONFIRM_AFTER;
             peer.state = if is_closed && is_due {
                 // Isolation closes all connections together, so a single close is the peer's fault.
                 let is_confirmed = !contact.is_connected && (has_majority || is_only_suspect);
@@ -202,6 +209,7 @@ mod tests {
             ("an early election", ["+x", SOUND], " w", "1 down 2"),
             ("two kills", ["+x..........", "++++++x....."], "", "1 down 2, 6 down 3"),
             ("isolation", ["+++.........", "+++++......."], "", ""),
+            ("isolation after an election", ["+++.....", "++++...."], "   w", ""),
             ("isolation by resets", ["+x......", "++x....."], "", "1 doubt 2, 2 doubt 3"),
             ("a slow reconnect", ["+...........", "+...++++++++"], "", "4 up"),
             ("a pause of this node", ["+x.....+++++", SOUND], " r", "1 doubt 2, 1 up, 7 up"),
