@@ -127,9 +127,11 @@ impl Test<'_> {
         signals.run_cancellable(create_topics(args, client)).await?;
         let seed = args.seed.unwrap_or_else(|| rand::random_range(0..RANDOM_SEED_END));
         let recorder = &Recorder::new();
-        // This fault finds the most mistakes, so even a program with a single write meets it.
-        if args.fault_kinds().contains(&FaultKind::LoseWriteResponse) {
-            recorder.arm(FaultKind::LoseWriteResponse);
+        // These faults find the most mistakes, so even a program with a single request meets them.
+        for kind in args.fault_kinds() {
+            if matches!(kind, FaultKind::LoseWriteResponse | FaultKind::LoseReadResponse) {
+                recorder.arm(kind);
+            }
         }
         let _proxies = listeners.serve(cluster, recorder);
         let subject =

@@ -1,7 +1,7 @@
 //! The seeded order of the faults.
 //!
 //! Faults come in shuffled rounds instead of independent draws, so that every kind occurs within
-//! about 40 seconds, whatever the seed.
+//! 45 seconds, whatever the seed.
 
 use super::history::FaultKind;
 use rand::rngs::ChaCha8Rng;

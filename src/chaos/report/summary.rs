@@ -85,11 +85,16 @@ impl Report {
 
     /// Returns the sentences about the cluster's part.
     pub(super) fn guarantees(&self) -> String {
-        let Verdict { acknowledged, kept, .. } = self.verdict;
+        let Verdict { acknowledged, kept, removed, .. } = self.verdict;
         let records = pluralize(acknowledged, "acknowledged record");
         let mut sentences = vec![format!("{}.", pluralize(self.faults.len(), "fault"))];
         if acknowledged > 1 && kept == acknowledged {
             sentences.push(format!("Ottla kept all {records}."));
+        } else if removed > 0 && kept + removed == acknowledged {
+            sentences.push(format!(
+                "Ottla kept {} of {records}. The rest were subject to compaction or trims.",
+                Count(kept)
+            ));
         } else if acknowledged > 0 {
             sentences.push(format!("The logs have {} of {records}.", Count(kept)));
         }

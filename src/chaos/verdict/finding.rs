@@ -15,6 +15,8 @@ pub(in crate::chaos) struct Verdict {
     pub(in crate::chaos) acknowledged: u64,
     /// The acknowledged records that the final logs contain.
     pub(in crate::chaos) kept: u64,
+    /// The acknowledged records that compaction, retention or a trim may have removed.
+    pub(in crate::chaos) removed: u64,
     /// The records that reached the program, counted once per group or queue.
     pub(in crate::chaos) delivered: u64,
     /// The mistakes of the program.

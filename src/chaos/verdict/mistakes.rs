@@ -7,8 +7,9 @@ pub(in crate::chaos) type Mistake = (FindingKind, &'static str);
 
 pub(super) const RETRY_WITHOUT_KEY: Mistake = (
     FindingKind::Duplicates,
-    "Give each request to /v1 its own Idempotency-Key header, and send the same key and body on \
-     every retry: docs/develop/http.md#retries-and-idempotence",
+    "Give each request its own Idempotency-Key header, and send the same key and body on every \
+     retry. Use the /v1 routes, because REST Proxy v2 ignores the key: \
+     docs/develop/http.md#retries-and-idempotence",
 );
 pub(super) const RETRY_WITH_NEW_KEY: Mistake = (
     FindingKind::Duplicates,
@@ -40,7 +41,7 @@ pub(super) const REPLAY_AFTER_RESTART: Mistake = (
 pub(super) const NO_HTTP_RETRY: Mistake = (
     FindingKind::GaveUp,
     "Retry with a backoff for longer than an outage lasts, after connection errors and retriable \
-     errors, also those inside a 207 response, and finish the retries before exiting. An \
+     errors, also those of single records, and finish the retries before exiting. An \
      Idempotency-Key makes them safe: docs/develop/http.md#retries-and-idempotence",
 );
 pub(super) const NO_KAFKA_RETRY: Mistake = (

@@ -118,7 +118,7 @@ impl<'a> TopicCheck<'a> {
             if is_kept {
                 verdict.kept += 1;
             } else if found.is_none() && self.log.may_have_removed(sent.position()) {
-                count(&mut self.notes, "acknowledged, and since compacted or trimmed.");
+                verdict.removed += 1;
             } else {
                 let mistake = if !sent.record.waits_for_quorum {
                     mistakes::WEAK_ACKS
