@@ -2,6 +2,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import kafkajs from 'kafkajs'
+import { setUp } from './kafka-setup.mjs'
 import { fail, print } from './stdio.mjs'
 
 const { Kafka, logLevel } = kafkajs
@@ -49,7 +50,7 @@ function consume(remaining) {
 
 try {
   await consumer.connect()
-  await consumer.subscribe({ topics: [topic], fromBeginning: true })
+  await setUp(() => consumer.subscribe({ topics: [topic], fromBeginning: true }))
   await consume(Number(count ?? Infinity))
 } catch (error) {
   fail(error)

@@ -1,6 +1,7 @@
 // Writes each line of standard input to a topic with KafkaJS. The first word of a line is its key.
 
 import kafkajs from 'kafkajs'
+import { setUp } from './kafka-setup.mjs'
 import { batches, fail } from './stdio.mjs'
 
 const { Kafka, Partitioners, logLevel } = kafkajs
@@ -39,7 +40,7 @@ async function produce(messages) {
 }
 
 try {
-  await producer.connect()
+  await setUp(() => producer.connect())
   for await (const lines of batches()) await produce(lines.map(line => ({ key: line.split(' ', 1)[0], value: line })))
 } catch (error) {
   fail(error)
