@@ -143,9 +143,9 @@ impl Run {
 impl Drop for Run {
     fn drop(&mut self) {
         for (pid, _) in self.processes() {
-            let _ = kill_process(pid, Signal::KILL);
+            kill_process(pid, Signal::KILL).ok();
         }
-        let _ = self.chaos.wait();
+        self.chaos.wait().ok();
     }
 }
 

@@ -29,6 +29,8 @@ fn every_documented_command_parses() {
             // A pipeline has several commands, and `>` is followed by a file name.
             for command in line.split(" | ").filter_map(|part| part.trim().strip_prefix("ottla ")) {
                 let command = command.split(" > ").next().unwrap();
+                // After `--`, the added `--help` would go to a program.
+                let command = command.split(" -- ").next().unwrap();
                 // The shell splits the quoted arguments.
                 let Output { status, stderr, .. } = Command::new("bash")
                     .args(["-c", &format!("\"$0\" {command} --help"), env!("CARGO_BIN_EXE_ottla")])
