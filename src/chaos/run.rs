@@ -105,6 +105,7 @@ impl Run<'_> {
             return Ok(());
         }
         let mut deadline = Instant::now() + args.duration;
+        let mut restart_time = Duration::ZERO;
         for step in schedule::steps(self.seed, &args.fault_kinds()) {
             let pause = sleep_until(deadline.min(Instant::now() + step.pause));
             while_running(self.program, recorder, pause).await?;
@@ -114,10 +115,13 @@ impl Run<'_> {
             if step.kind.is_message_loss() {
                 recorder.arm(step.kind);
             } else if step.kind == FaultKind::KillProgram {
-                // A slow start must not use up the time for the other faults.
-                let killed = Instant::now();
-                self.restart_program().await?;
-                deadline += killed.elapsed();
+                // Slow starts must neither use up the time for other faults nor multiply it.
+                if restart_time < args.duration {
+                    let killed = Instant::now();
+                    self.restart_program().await?;
+                    restart_time += killed.elapsed();
+                    deadline += killed.elapsed();
+                }
             } else {
                 // A slow machine must see the same faults as a fast one.
                 let expected_end = Instant::now() + args.outage + USUAL_HEAL_TIME;
@@ -145,7 +149,11 @@ impl Run<'_> {
     /// so that its startup does not count as a stall.
     async fn restart_program(&mut self) -> Result<(), Interrupt> {
         let recorder = self.recorder;
-        recorder.add_fault(FaultKind::KillProgram, None, "killed and restarted the program".into());
+        recorder.add_fault(
+            FaultKind::KillProgram,
+            None,
+            "killed and restarted the program; the faults continue when it writes or reads".into(),
+        );
         self.program.kill().await.map_err(Interrupt::Test)?;
         self.wait_for_disconnect().await;
         recorder.expect_restart();
