@@ -27,6 +27,7 @@ func produce(ctx context.Context, bootstrap, topic string) error {
 	// The client is idempotent by default, so its retries append no duplicates.
 	client, err := kgo.NewClient(
 		kgo.SeedBrokers(strings.Split(bootstrap, ",")...),
+		kgo.AlwaysRetryEOF(), // A new connection that closes means a failed broker, not missing TLS.
 		kgo.DefaultProduceTopic(topic),
 		kgo.RecordDeliveryTimeout(time.Minute),
 	)
