@@ -7,6 +7,7 @@ import { fail, print } from './stdio.mjs'
 
 const { Kafka, logLevel } = kafkajs
 const LEAVE_TIMEOUT_MS = 10_000
+const SILENCE_TIMEOUT_MS = 45_000 // Longer than a join, which may wait for the session of a dead member.
 
 const [bootstrap, topic, groupId, count] = process.argv.slice(2)
 if (!groupId || (count !== undefined && !/^\d+$/.test(count))) {
@@ -16,21 +17,30 @@ if (!groupId || (count !== undefined && !/^\d+$/.test(count))) {
 
 // KafkaJS logs to standard output at the default level.
 const kafka = new Kafka({ brokers: bootstrap.split(','), logLevel: logLevel.ERROR })
-const consumer = kafka.consumer({ groupId, maxWaitTimeInMs: 1000 })
+let remaining = Number(count ?? Infinity)
+const stop = new AbortController()
+for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => stop.abort())
 
-/** Resolves after the given number of records or on a signal, and rejects on an error that the client cannot recover from. */
-function consume(remaining) {
+/** Resolves after the last record, on a signal, or if the client hangs. Rejects on an error that the client cannot recover from. */
+function consume(consumer) {
   return new Promise((resolve, reject) => {
-    if (remaining === 0) return resolve()
-    for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, resolve)
+    if (stop.signal.aborted) return resolve()
+    stop.signal.onabort = resolve
     consumer.on(consumer.events.CRASH, ({ payload }) => payload.restart || reject(payload.error))
+
+    // After a change of coordinator, KafkaJS can stop without an error. Its heartbeats then stop too.
+    let isPrinting = false
+    const watchdog = setTimeout(() => (isPrinting ? watchdog.refresh() : resolve()), SILENCE_TIMEOUT_MS)
+    for (const event of [consumer.events.HEARTBEAT, consumer.events.GROUP_JOIN]) consumer.on(event, () => watchdog.refresh())
 
     async function eachBatch({ batch, commitOffsetsIfNecessary }) {
       const messages = batch.messages.slice(0, remaining)
       if (messages.length === 0) return
       remaining -= messages.length
       try {
+        isPrinting = true
         await print(messages.map(message => message.value))
+        isPrinting = false
       } catch (error) {
         remaining = 0 // No later batch may commit past the records that were not printed.
         return reject(error)
@@ -48,14 +58,17 @@ function consume(remaining) {
   })
 }
 
-try {
-  await consumer.connect()
-  await setUp(() => consumer.subscribe({ topics: [topic], fromBeginning: true }))
-  await consume(Number(count ?? Infinity))
-} catch (error) {
-  fail(error)
-} finally {
-  // Disconnecting leaves the group. After a failover, KafkaJS can keep the process alive regardless.
+while (remaining > 0 && !stop.signal.aborted) {
+  const consumer = kafka.consumer({ groupId, maxWaitTimeInMs: 1000 })
+  try {
+    await consumer.connect()
+    await setUp(() => consumer.subscribe({ topics: [topic], fromBeginning: true }))
+    await consume(consumer)
+  } catch (error) {
+    fail(error)
+    stop.abort()
+  }
+  // Disconnecting leaves the group, unless the client hangs.
   await Promise.race([consumer.disconnect(), sleep(LEAVE_TIMEOUT_MS)])
-  process.exit()
 }
+process.exit() // A connection that KafkaJS replaced after a failure must not keep the process alive.
