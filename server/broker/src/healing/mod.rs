@@ -176,8 +176,42 @@ impl Healer {
         let verdict = heal().await?;
         match self.replicas.local_replica(group) {
             Some(partition) if tier::fill(&self.replicas, &partition).await? => heal().await,
+            None if has_records && self.lacks_only_its_end(group, &verdict).await? => {
+                self.replace_end(group, &peers).await
+            }
             Some(_) | None => Ok(verdict),
         }
+    }
+
+    /// Cuts the hole at the end of a stopped log, if the leader has replaced or purged its entries.
+    async fn replace_end(&self, group: GroupId, peers: &[NodeId]) -> io::Result<Verdict> {
+        let verdict = self.router.node().heal(group, peers, false).await?;
+        // Opening the log of a replica that was just removed would create it again.
+        let is_hosted =
+            self.router.image().placement(group).is_some_and(|it| it.is_on(self.router.id()));
+        if verdict == Verdict::Intact && is_hosted && !self.is_running(group) {
+            // A commit position within the cut would report the accepted loss again, as replaced
+            // entries. The vote floor protects the entries until the leader has sent them.
+            let store = self.replicas.store().clone();
+            let name = self.router.name_of(group);
+            blocking(move || {
+                let log = store.named_log(group, &name)?;
+                log.save_committed(log.committed()?)
+            })
+            .await??;
+        }
+        Ok(verdict)
+    }
+
+    /// Returns whether the only hole of a waiting log is at its end. A cut there deletes no record,
+    /// so the leader may replace those entries like a lost tail. Nothing else can fill the hole if
+    /// the leader's stand-ins for discarded entries have a later term.
+    async fn lacks_only_its_end(&self, group: GroupId, verdict: &Verdict) -> io::Result<bool> {
+        let Verdict::Waiting { damage, .. } = verdict else { return Ok(false) };
+        let [hole] = damage.holes.as_slice() else { return Ok(false) };
+        let store = self.replicas.store().clone();
+        let last = blocking(move || store.outline(group)).await??.last();
+        Ok(last.is_none_or(|last| last.index < hole.entries.end))
     }
 
     /// Waits until a healed replica runs again, and returns its group.
