@@ -10,9 +10,12 @@ use protocol::batch::RecordBatch;
 use protocol::kafka::fetch::{Partition, Request};
 use serde_json::{Value, json};
 use server::process;
+use std::time::Instant;
 
 const PARTITIONS: i32 = 12;
 const MIB: i32 = 1 << 20;
+/// The calls with which a node reads its CPU time and memory use, once a second.
+const SAMPLE_CALLS: u64 = 4;
 
 /// Returns the options of nodes that read every record from the disk, and only for clients.
 fn uncached(nodes: usize) -> Options {
@@ -97,9 +100,12 @@ async fn traffic(cluster: &Cluster, topic: &str, unit: &str) -> u64 {
 async fn count(cluster: &Cluster, name: &str, reader: impl Future<Output = u64>) -> Value {
     let calls = || process::reads(cluster.process_id(0));
     let before = (bytes_read(cluster), calls());
+    let started = Instant::now();
     let sent = f64::from(reader.await as u32);
+    let sampling = SAMPLE_CALLS * started.elapsed().as_secs();
     let bytes = f64::from((bytes_read(cluster) - before.0) as u32) / sent;
-    let calls = f64::from((calls() - before.1) as u32) / sent * f64::from(MIB);
+    let calls =
+        f64::from((calls() - before.1).saturating_sub(sampling) as u32) / sent * f64::from(MIB);
     let case = json!({ "name": name, "bytes": bytes, "calls": calls });
     eprintln!("{case}");
     case

@@ -1,6 +1,7 @@
 //! The process layer on Linux, which reads and writes `/proc` (proc(5)).
 
 use super::cgroup;
+use std::io::Read;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -11,7 +12,7 @@ const USER_HZ: u64 = 100;
 
 /// Returns the total user and system CPU time.
 pub fn cpu(pid: u32) -> Duration {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    let stat = read_statistics(pid, "stat");
     // The process name may contain any character, so parse the fields after its last parenthesis.
     let Some((_, numbers)) = stat.rsplit_once(')') else { return Duration::ZERO };
     let ticks: u64 = numbers.split_whitespace().skip(11).take(2).map(parse_or_zero).sum();
@@ -112,13 +113,22 @@ fn parse_meminfo(meminfo: &str, name: &str) -> Option<u64> {
     Some(kilobytes << 10)
 }
 
+/// Reads a file about a process, or returns an empty text. Such a file reports no size, so
+/// `fs::read_to_string` would grow its buffer over as many as eight calls.
+fn read_statistics(pid: u32, name: &str) -> String {
+    let mut text = String::with_capacity(4096);
+    let file = fs::File::open(format!("/proc/{pid}/{name}"));
+    drop(file.and_then(|mut file| file.read_to_string(&mut text)));
+    text
+}
+
 fn io_counter(pid: u32, name: &str) -> u64 {
-    let io = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
+    let io = read_statistics(pid, "io");
     io.lines().find_map(|line| line.strip_prefix(name)).map_or(0, parse_or_zero)
 }
 
 fn status_bytes(pid: u32, name: &str) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let status = read_statistics(pid, "status");
     let line = status.lines().find_map(|line| line.strip_prefix(name));
     line.and_then(|line| line.split_whitespace().next()).map_or(0, parse_or_zero) * 1024
 }
