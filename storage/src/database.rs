@@ -12,7 +12,7 @@
 //! not fail immediately when other files fill the disk. Only Linux supports this.
 
 use crate::disk::platform::{allocate_beyond_end, sync_all, sync_data};
-use crate::{MemoryPart, fault, planted};
+use crate::{MemoryPart, fault, planted, private};
 use parking_lot::{Condvar, Mutex};
 use rustix::fs::{FlockOperation, flock};
 use std::fs::File;
@@ -101,10 +101,10 @@ impl Database {
         let cache_bytes = u64::try_from(cache_bytes).unwrap_or(u64::MAX);
         let with_path =
             |error: io::Error| fault::with_message(&error, format!("{}: {error}", dir.display()));
-        std::fs::create_dir_all(dir).map_err(with_path)?;
+        private::create_dir_all(dir).map_err(with_path)?;
         // Opened before sled writes anything: a descriptor may miss a writeback error from before
         // it was opened.
-        let file = File::options()
+        let file = private::file_options()
             .read(true)
             .write(true)
             .create(true)

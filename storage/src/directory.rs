@@ -1,7 +1,7 @@
 //! Locks the data directory, so that only one process uses it at a time.
 
 use crate::disk::Disk;
-use crate::fault;
+use crate::{fault, private};
 use rustix::fs::{FlockOperation, flock};
 use std::fs::File;
 use std::io;
@@ -23,8 +23,8 @@ impl Directory {
         let with_path = |error: io::Error| {
             fault::with_message(&error, format!("data directory {}: {error}", path.display()))
         };
-        std::fs::create_dir_all(path).map_err(with_path)?;
-        let lock = File::options()
+        private::create_root(path).map_err(with_path)?;
+        let lock = private::file_options()
             .write(true)
             .create(true)
             .truncate(false)

@@ -13,6 +13,7 @@
 //!     ├── space ── tracks free disk space and keeps a reserve
 //!     └── disk ── the file system abstraction, with a seeded faulty disk for tests
 //!   damage ── finds the holes of a log, and fills them
+//!   private ── creates files that other users cannot read
 //!   progress ── evidence that the disk still completes its work
 //!   waiting ── keeps the threads of an async runtime from waiting for the disk
 //!   pack ── entries that hold the remaining records of a compacted prefix
@@ -47,6 +48,8 @@ mod log;
 mod memory;
 mod numbers;
 pub mod pack;
+#[doc(hidden)]
+pub mod private;
 mod progress;
 mod restart;
 mod roll;

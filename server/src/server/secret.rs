@@ -127,7 +127,7 @@ fn user_secret(home: Option<&Path>) -> io::Result<Vec<u8>> {
     let directory = home.join(DIRECTORY);
     let path = directory.join(FILE);
     if !path.exists() {
-        fs::create_dir_all(&directory).map_err(|error| write_error(&path, &error))?;
+        storage::private::create_root(&directory).map_err(|error| write_error(&path, &error))?;
         let random: [u8; 32] = rand::random();
         let text = BASE64.encode(random);
         let file = private_file(&directory, text.as_bytes())?;

@@ -2,7 +2,7 @@
 
 use super::{Disk, DiskFile, FileSystemSize, platform};
 use crate::waiting::wait_for_disk;
-use crate::{fault, planted};
+use crate::{fault, planted, private};
 use rustix::buffer::spare_capacity;
 use rustix::fs::statvfs;
 use rustix::io::{Errno, pread, pwritev};
@@ -23,8 +23,9 @@ pub struct RealDisk;
 
 impl Disk for RealDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let file =
-            wait_for_disk(|| OpenOptions::new().read(true).write(true).create_new(true).open(path));
+        let file = wait_for_disk(|| {
+            private::file_options().read(true).write(true).create_new(true).open(path)
+        });
         Ok(Arc::new(RealFile(file.map_err(|error| with_path(path, &error))?)))
     }
 
@@ -42,7 +43,7 @@ impl Disk for RealDisk {
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        wait_for_disk(|| fs::create_dir_all(path).map_err(|error| with_path(path, &error)))
+        wait_for_disk(|| private::create_dir_all(path).map_err(|error| with_path(path, &error)))
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {

@@ -90,7 +90,9 @@ impl HistoryFile {
                 .open(&self.0)
                 .and_then(|mut it| it.write_all(text.as_bytes()))
         };
-        written.inspect_err(|_| drop(File::create(self.marker())))
+        written.inspect_err(|_| {
+            drop(File::options().append(true).create(true).mode(0o600).open(self.marker()))
+        })
     }
 
     fn replace(&self, text: &str) -> io::Result<()> {
