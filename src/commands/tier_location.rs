@@ -4,11 +4,11 @@ use bucket::{ErrorKind, Objects};
 use bytes::Bytes;
 use futures::{FutureExt, TryFutureExt};
 use server::tier::{ObjectStore, StoreError, StoreResult};
+use std::fs;
 use std::ops::Range;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, io};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -43,8 +43,7 @@ pub(crate) async fn open(
 ) -> Result<Option<Arc<dyn ObjectStore>>, String> {
     let Some(objects) = check(location, data).await? else { return Ok(None) };
     if let Some(root) = objects.root_directory()
-        && let Some(Err(error)) = access(root, create_synced).await
-        && error.kind() != io::ErrorKind::AlreadyExists
+        && let Some(Err(error)) = access(root, bucket::create_root).await
     {
         tracing::warn!(%error, directory = %root.display(), "cannot create the tier location");
     }
@@ -55,11 +54,6 @@ pub(crate) async fn open(
 async fn access<T: Send + 'static>(root: &Path, operation: fn(&Path) -> T) -> Option<T> {
     let root = root.to_owned();
     timeout(DIRECTORY_TIMEOUT, spawn_blocking(move || operation(&root))).await.ok()?.ok()
-}
-
-fn create_synced(directory: &Path) -> io::Result<()> {
-    fs::create_dir(directory)?;
-    fs::File::open(directory.join(".."))?.sync_all()
 }
 
 /// Returns the absolute path without symbolic links. The path need not exist.

@@ -1,8 +1,8 @@
 //! Reads, writes and lists the files of a directory or a bucket.
 
 use super::error::{Error, ErrorKind};
-use super::s3;
 use super::wait::BeginWait;
+use super::{modes, s3};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use object_store::local::LocalFileSystem;
@@ -10,9 +10,11 @@ use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
 use std::collections::BTreeMap;
-use std::fs;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 
 /// The address of the EC2 instance metadata service, which provides the credentials of an
@@ -52,6 +54,8 @@ pub(super) const HINTS: &[(&str, &str)] = &[
 pub struct Storage {
     store: Arc<dyn ObjectStore>,
     name: String,
+    /// The canonical path of the location, if it is a directory.
+    root: Option<PathBuf>,
     /// The percent-encoded prefix, if it differs. Releases up to 0.5 wrote backups there.
     encoded: Option<Arc<dyn ObjectStore>>,
     /// The top-level directories that are taken from `encoded`.
@@ -81,6 +85,7 @@ impl Storage {
         let bucket_and_prefix =
             name.strip_prefix("s3://").map(|it| it.split_once('/').unwrap_or((it, "")));
         let mut encoded = None;
+        let mut root = None;
         let store: Arc<dyn ObjectStore> =
             match bucket_and_prefix.filter(|(bucket, _)| !bucket.is_empty()) {
                 Some((bucket, prefix)) => {
@@ -103,16 +108,18 @@ impl Storage {
                 None => {
                     let path = std::path::Path::new(&name);
                     if create {
-                        fs::create_dir_all(path).map_err(|error| Error::file(path, &error))?;
+                        modes::create_root_and_parents(path)
+                            .map_err(|error| Error::file(path, &error))?;
                     }
                     let path = fs::canonicalize(path).map_err(|error| Error::file(path, &error))?;
-                    let store = LocalFileSystem::new_with_prefix(path);
+                    let store = LocalFileSystem::new_with_prefix(&path);
+                    root = Some(path);
                     // Enable fsync, so that every file that a snapshot refers to survives a power
                     // failure.
                     Arc::new(store.map_err(|error| store_failure(&name, &error))?.with_fsync(true))
                 }
             };
-        Ok(Self { store, name, encoded, encoded_directories: &[] })
+        Ok(Self { store, name, root, encoded, encoded_directories: &[] })
     }
 
     /// Returns the location under the percent-encoded form of its prefix, if that differs.
@@ -137,8 +144,25 @@ impl Storage {
         &self.name
     }
 
+    /// Returns the path of the location if it is a directory.
+    pub fn root_directory(&self) -> Option<&std::path::Path> {
+        self.root.as_deref()
+    }
+
+    /// Creates the top-level directory of a file, whose mode `object_store` would leave to the
+    /// umask.
+    async fn create_top_level(&self, path: &str) -> Result<(), Error> {
+        let Some((root, (top, _))) = self.root.as_ref().zip(path.split_once('/')) else {
+            return Ok(());
+        };
+        let directory = root.join(top);
+        let created = spawn_blocking(move || modes::create_top_level(&directory)).await;
+        created.map_err(io::Error::other).flatten().map_err(|it| Error::file(&root.join(top), &it))
+    }
+
     /// Writes a file atomically.
     pub async fn write(&self, path: &str, chunks: Vec<Bytes>) -> Result<(), Error> {
+        self.create_top_level(path).await?;
         let location = Path::from(path);
         let put = || self.store_of(path).put(&location, chunks.iter().cloned().collect());
         self.transfer(path, put).await.map(drop)
@@ -146,6 +170,7 @@ impl Storage {
 
     /// Writes a file unless it exists, and returns whether it was written.
     pub async fn create(&self, path: &str, content: Bytes) -> Result<bool, Error> {
+        self.create_top_level(path).await?;
         let location = Path::from(path);
         let options = PutMode::Create.into();
         match self.store_of(path).put_opts(&location, content.clone().into(), options).await {

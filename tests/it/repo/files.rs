@@ -22,7 +22,7 @@ const EXEMPT_SOURCES: &[(&str, &str)] = &[
     ("src/commands/demo/peer_proxy/socket_owner.rs", "the kernel's table of connections"),
     ("src/commands/demo/plan.rs", "the state that the demo wrote"),
     ("src/commands/offline.rs", "a data directory"),
-    ("src/commands/tier_location.rs", "nothing; it syncs a directory"),
+    ("src/commands/server/pod/volume.rs", "nothing; it syncs a directory"),
 ];
 
 /// The statement with which the server waits for its parent to exit. It discards what it reads.

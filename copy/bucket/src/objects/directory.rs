@@ -6,6 +6,7 @@
 //! fail while it is absent.
 
 use crate::error::{Error, ErrorKind};
+use crate::modes;
 use bytes::Bytes;
 use jiff::{SignedDuration, Timestamp};
 use std::collections::BTreeSet;
@@ -119,7 +120,12 @@ impl Entry {
     fn create_staging(&self, staging: &Path) -> io::Result<File> {
         let create = || {
             for directory in self.parents().into_iter().rev() {
-                match fs::create_dir(directory) {
+                let created = if directory.parent() == Some(&self.root) {
+                    modes::create_top_level(directory)
+                } else {
+                    fs::create_dir(directory)
+                };
+                match created {
                     Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                     created => created?,
                 }
