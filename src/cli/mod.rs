@@ -20,6 +20,7 @@ pub(crate) mod size;
 mod spellings;
 pub(crate) mod stop;
 pub(crate) mod table;
+pub(crate) mod temporary;
 pub(crate) mod wait;
 
 pub use crate::Cli;

@@ -12,6 +12,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::stop::ShutdownSignals;
+use crate::cli::temporary::private_dir;
 use clap::Args;
 use protocol::{PARTITIONS_MAX, TopicName};
 use serde::Serialize;
@@ -125,10 +126,10 @@ pub(crate) async fn run(
     let mut signals = ShutdownSignals::listen()?;
     let temporary;
     let data = if let Some(data) = &args.data {
-        fs::create_dir_all(data).map_err(|error| Failure::file(data, &error))?;
+        storage::private::create_root(data).map_err(|error| Failure::file(data, &error))?;
         data.as_path()
     } else {
-        temporary = tempfile::Builder::new().prefix("ottla-dev-").tempdir().map_err(|error| {
+        temporary = private_dir("ottla-dev-").map_err(|error| {
             Failure::file(&std::env::temp_dir(), &error)
                 .hint("set TMPDIR to a writable directory, or pass --data DIR")
         })?;

@@ -3,6 +3,7 @@
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
+use crate::cli::temporary::private_dir;
 use clap::Args;
 use protocol::batch::RecordBatch;
 use server::config::Engine;
@@ -20,6 +21,8 @@ use tracing::subscriber::{DefaultGuard, NoSubscriber, set_default};
 
 /// The subdirectory that holds the catalogue of logs.
 const STATE_DIR: &str = "state";
+/// The start of the name of a temporary copy.
+const COPY_PREFIX: &str = "ottla-copy-";
 /// The maximum number of attempts to copy a directory that a running node is modifying.
 const COPY_ATTEMPTS_MAX: u32 = 5;
 /// The maximum number of payload bytes per read.
@@ -29,10 +32,10 @@ const READ_BYTES: usize = 4 << 20;
 #[derive(Debug, Args)]
 pub(crate) struct DataArgs {
     /// The data directory of a node
-    #[arg(long = "data", value_name = "PATH")]
+    #[arg(long = "data", env = "OTTLA_DATA", value_name = "PATH")]
     pub(crate) dir: PathBuf,
     /// The storage engine that wrote the directory
-    #[arg(long, value_enum, default_value = "segment")]
+    #[arg(long, env = "OTTLA_ENGINE", value_enum, default_value = "segment")]
     engine: Engine,
 }
 
@@ -102,7 +105,10 @@ impl DataArgs {
         let bar = output.spinner("copying the data");
         let mut attempts = 1;
         loop {
-            let copy = tempfile::tempdir()?;
+            let copy = private_dir(COPY_PREFIX).map_err(|error| {
+                Failure::from(error)
+                    .hint("set TMPDIR to a writable directory with room for a copy of the data")
+            })?;
             let before = self.modification_times();
             // Copy the catalogue first, so that every log it lists either exists or has since been
             // deleted.
@@ -305,6 +311,12 @@ fn apply(image: &mut Image, kind: EntryKind, payload: &[u8]) -> io::Result<()> {
 fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     let mut entries = fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()?;
+    // Only root can read the `lost+found` of a volume. In a container, the volume may also be the
+    // only place for the copy itself.
+    entries.retain(|entry| {
+        let name = entry.file_name();
+        name != "lost+found" && !name.to_string_lossy().starts_with(COPY_PREFIX)
+    });
     // A database must not be older than the files that count its writes.
     entries.sort_by_key(|entry| (entry.file_name() == "db", entry.file_name()));
     for entry in entries {

@@ -6,7 +6,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use server::config::WebOrigin;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
@@ -72,7 +72,7 @@ impl Child {
     pub(super) fn start(node: &NodePlan, plan: &Plan, options: &NodeOptions) -> io::Result<Self> {
         let NodeOptions { binary, data, engine, tier_location, cors_origins } = options;
         let log = plan::log_path(data, node.id);
-        let log = OpenOptions::new().create(true).append(true).open(log)?;
+        let log = storage::private::file_options().create(true).append(true).open(log)?;
         let security_dir = plan::security_dir(data).join(format!("node-{}", node.id));
         let secret = plan::secret_path(data);
         let mut command = Command::new(binary);

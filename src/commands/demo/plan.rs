@@ -6,7 +6,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use serde::{Deserialize, Serialize};
 use std::fs;
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 /// The default data directory of a demo.
@@ -191,7 +191,13 @@ impl Plan {
             return Ok(());
         }
         let unfinished = path.with_extension("unfinished");
-        let saved = fs::write(&unfinished, json).and_then(|()| fs::rename(&unfinished, &path));
+        let saved = storage::private::file_options()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .open(&unfinished)
+            .and_then(|mut file| file.write_all(&json))
+            .and_then(|()| fs::rename(&unfinished, &path));
         saved.map_err(|error| Failure::file(&path, &error))
     }
 

@@ -9,6 +9,7 @@ use super::state::{Action, State};
 use super::supervisor::{Network, Supervisor};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
+use crate::cli::temporary::private_dir;
 use client::Client;
 use rustix::process::Signal;
 use std::fs;
@@ -82,7 +83,7 @@ impl TemporaryCluster {
     ) -> Result<(Self, Client), Failure> {
         let to_failure =
             |error| Failure::new(Exit::Failed, format!("temporary directory: {error}"));
-        let data = tempfile::Builder::new().prefix("ottla-").tempdir().map_err(to_failure)?;
+        let data = private_dir("ottla-").map_err(to_failure)?;
         let TemporaryClusterOptions { node_count, engine, auth_mode, round_trip, .. } = options;
         let (mut plan, ports) = Plan::load_or_create(data.path(), Some(node_count), Ports::Any)?;
         for (node, advertised) in plan.nodes.iter_mut().zip(options.advertised) {

@@ -30,8 +30,8 @@ impl DataLock {
     /// Creates and locks `data`. Returns `None` if another demo uses it.
     pub(crate) fn acquire(data: &Path) -> Result<Option<Self>, Failure> {
         let path = data.join(LOCK_FILE);
-        fs::create_dir_all(data).map_err(|error| Failure::file(data, &error))?;
-        let file = File::options().create(true).append(true).open(&path);
+        storage::private::create_root(data).map_err(|error| Failure::file(data, &error))?;
+        let file = storage::private::file_options().create(true).append(true).open(&path);
         let file = file.map_err(|error| Failure::file(&path, &error))?;
         match file.try_lock() {
             Ok(()) => Ok(Some(Self { file, socket: None })),
