@@ -6,7 +6,7 @@ use super::output::{Colour, Format, Notes, Output};
 use super::{help, spellings};
 use crate::Cli;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Command, CommandFactory, FromArgMatches};
+use clap::{ArgMatches, Command, CommandFactory, FromArgMatches};
 use std::ffi::OsString;
 use std::process::ExitCode;
 
@@ -32,6 +32,12 @@ pub(crate) fn parse() -> Result<Cli, ExitCode> {
     // Ignore a write error, because there is nowhere to report it.
     drop(with_subcommand_usage(error, &mut command, &args).print());
     Err(if is_help_or_version { Exit::Done } else { Exit::Usage }.into())
+}
+
+/// Parses the arguments of this process with a command whose defaults have changed.
+pub(crate) fn parse_again(command: Command) -> Result<ArgMatches, clap::Error> {
+    let args = spellings::translate(&command, std::env::args_os().collect());
+    command.try_get_matches_from(args)
 }
 
 /// Builds the clap command, with grouped help and a pointer to the exit codes in the help of every

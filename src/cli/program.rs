@@ -29,7 +29,7 @@ fn invocation(program: &Path, path: impl Iterator<Item = PathBuf>, cwd: Option<&
 }
 
 /// Quotes `arg` for the shell if necessary.
-fn shell_quote(arg: String) -> String {
+pub(crate) fn shell_quote(arg: String) -> String {
     let is_plain = |character: char| character.is_alphanumeric() || "/._-+@%".contains(character);
     if arg.chars().all(is_plain) { arg } else { format!("'{}'", arg.replace('\'', r"'\''")) }
 }

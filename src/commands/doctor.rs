@@ -5,6 +5,7 @@ mod access;
 mod addresses;
 mod checklist;
 mod failures;
+mod files;
 mod memory;
 
 use super::{bundle, kernel, security};
@@ -60,9 +61,8 @@ const UNSUITABLE_FILE_SYSTEMS: &[(&str, &str)] = &[
 /// Flags of `ottla doctor`.
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArgs {
-    /// The existing or planned data directory of a node on this machine
-    #[arg(long, value_name = "DIR", default_value = "ottla-data")]
-    data: PathBuf,
+    #[command(flatten)]
+    paths: files::Paths,
     /// Also write the findings and each broker's state and metrics to a new JSON file, without
     /// records or secrets
     #[arg(long, value_name = "FILE")]
@@ -121,9 +121,11 @@ pub(crate) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let dir = nearest_existing_dir(&args.data);
+    let paths = args.paths.with_config()?;
+    let dir = nearest_existing_dir(&paths.data);
     let mut findings = vec![check_kernel(), check_open_files(), memory::check_machine()];
     findings.extend(check_disk(&dir));
+    findings.extend(paths.check().await);
     findings.extend(check_cluster(client, args.is_cluster_optional).await);
     if let Some(path) = &args.bundle {
         let write_bundle = bundle::write(path, serde_json::json!(findings), client);

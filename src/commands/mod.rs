@@ -17,6 +17,7 @@ pub(crate) mod demo;
 pub(crate) mod dev;
 pub(crate) mod doctor;
 pub(crate) mod events;
+mod exposure;
 pub(crate) mod generate;
 pub(crate) mod group;
 pub(crate) mod held_back;

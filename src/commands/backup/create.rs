@@ -6,6 +6,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::reporter::OutputReporter;
 use crate::cli::size::{Size, pluralize};
+use crate::commands::exposure::Content;
 use clap::{Args, ValueEnum};
 use client::Client;
 use copy::TopicPattern;
@@ -57,6 +58,16 @@ pub(super) async fn run(
         keep: args.keep,
     };
     let summary = backup::create(client, &storage, &options, &OutputReporter::new(output)).await?;
+    if let Some(root) = storage.root_directory() {
+        let backups = Content::Backups.describe(root);
+        match Content::Backups.remedy(root) {
+            Ok(None) => {}
+            Ok(Some(command)) => {
+                output.warn(format!("every user can read {backups}: run {command}"))
+            }
+            Err(error) => output.warn(format!("cannot check who can read {backups}: {error}")),
+        }
+    }
     output.done(&summary, |it| {
         let name = &it.snapshot;
         let topics = pluralize(it.topics, "topic");

@@ -8,4 +8,5 @@ pub mod certificates;
 pub mod files;
 pub mod life_cycle;
 pub mod peer_port;
+mod private_files;
 pub mod secured;
