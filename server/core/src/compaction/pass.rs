@@ -151,14 +151,17 @@ impl Pass {
             return Ok(0);
         }
         let mut bytes = 0;
+        let packs = self.log.packs();
         let payloads = self.log.read(next, self.goal.upto, READ_BYTES)?;
-        if payloads.is_empty() {
-            // Only a purge removes batches below the high watermark. The next step then starts
-            // after the purged range.
-            let message = format!("no batch from offset {next} to {}", self.goal.upto);
-            if self.log.first_offset() <= next {
+        // If a purge or new packs have overtaken the read, the next step reads again.
+        if payloads.is_empty() && self.log.first_offset() <= next && self.log.packs() == packs {
+            if packs.is_none_or(|packs| packs.end() <= self.goal.upto) {
+                let message = format!("no batch from offset {next} to {}", self.goal.upto);
                 return Err(io::Error::new(io::ErrorKind::InvalidData, message));
             }
+            // The leader has reached and packed a later goal. Packs omit emptied batches, so none
+            // needs to end at this one.
+            next = self.goal.upto;
         }
         for payload in payloads {
             bytes += u64::try_from(payload.len()).unwrap_or(u64::MAX);
@@ -357,6 +360,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::sync::Arc;
     use storage::disk::RealDisk;
+    use storage::pack::{self, PackIndex, PackSummary};
     use storage::{EngineKind, Entry, EntryKind, GroupId, Position, Store, StoreOptions, Term};
 
     const SEGMENT_BYTES: u64 = 8 << 10;
@@ -495,6 +499,32 @@ mod tests {
         assert_eq!(read(&log), model(batches, reached));
         let record_count = u64::try_from(batches.iter().flatten().count()).unwrap();
         assert_eq!(log.state().next_offset.get(), record_count);
+    }
+
+    #[test]
+    fn a_pass_completes_after_the_packs_of_a_later_goal_have_replaced_its_batches() {
+        let dir = tempfile::tempdir().unwrap();
+        let batches: Batches = [1, 2, 2, 2].map(|key| vec![(key, true)]).into();
+        let (_store, log) = log(dir.path(), EngineKind::Segment, &batches);
+        let pass = Pass::new(log.clone(), Goal::default(), goal(&batches, 2, 0));
+
+        let stored = log.read(Offset::ZERO, Offset::new(4), READ_BYTES).unwrap();
+        let kept = [0, 3].map(|offset| decode_batch(stored[offset].clone()).unwrap());
+        let packs = vec![PackSummary::new(Index::new(4), &kept, None)];
+        let packs = PackIndex::new(Offset::ZERO, packs, Vec::new()).unwrap();
+        let position = |index| Position::new(Term::new(1), Index::new(index));
+        for (index, payload) in [(4, pack::encode(&kept)), (5, packs.encode())] {
+            let entry = Entry { position: position(index), kind: EntryKind::Trim, payload };
+            log.append(vec![entry], Box::new(Result::unwrap)).unwrap();
+        }
+        log.activate_packs(position(5)).unwrap();
+
+        run(pass);
+        assert_eq!(read(&log), model(&batches, goal(&batches, 4, 0)));
+
+        let beyond_end = Goal { upto: Offset::new(5), ..Goal::default() };
+        let error = Pass::new(log, goal(&batches, 4, 0), beyond_end).step().unwrap_err();
+        assert_eq!(error.to_string(), "no batch from offset 4 to 5");
     }
 
     proptest! {
