@@ -3,6 +3,7 @@
 
 mod alias;
 mod allocator;
+mod pod;
 
 use super::{demo, kernel, systemd, tier_location};
 use crate::cli::args;
@@ -13,6 +14,7 @@ use crate::cli::output::{Colour, Format, Notes, Output};
 use crate::is_stderr_coloured;
 use clap::FromArgMatches;
 use clap::parser::ValueSource;
+use pod::{Pod, PodArgs};
 use server::config::{
     Config, KafkaListener, LIVE, LiveConfig, LogFormat, MemoryBudgets, NodeConfig, SettingsFile,
 };
@@ -23,6 +25,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 use storage::{Fault, fault};
 use tokio::io::AsyncReadExt;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -37,6 +40,11 @@ use tracing_subscriber::{Registry, fmt, reload};
 /// every request that arrives during shutdown. Ottla itself logs what operators need: leader
 /// changes, stopped groups and unreachable peers.
 const LIBRARY_LOG_FILTER: &str = "openraft=off,sled=warn,hyper=warn,object_store=warn";
+
+/// The time that the start of a pod may still take after a signal to stop.
+const POD_START_TIMEOUT: Duration = Duration::from_mins(3);
+/// The time that the shutdown of a pod may take, in addition to its configured waits.
+const POD_SHUTDOWN_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Flags of `ottla server`.
 #[derive(Debug, clap::Args)]
@@ -63,6 +71,8 @@ pub(crate) struct ServerArgs {
     /// Also accept HTTP connections on this loopback address
     #[arg(long, hide = true, value_name = "ADDRESS")]
     http_alias: Option<std::net::SocketAddr>,
+    #[command(flatten)]
+    pod: PodArgs,
 }
 
 /// Runs `ottla server`.
@@ -70,13 +80,12 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
     if args.resume_without_parent {
         resume_without_parent();
     }
-    let config = match configure(args.config, args.file.as_deref()) {
+    let mut config = match configure(args.config, args.file.as_deref()) {
         Ok(config) => config,
         Err(reason) => return report_fatal(&reason, Exit::Usage),
     };
-    let location = config.tier_location.as_deref();
     if args.check {
-        return match tier_location::check(location, &config.data).await {
+        return match tier_location::check(config.tier_location.as_deref(), &config.data).await {
             Ok(_) => report_valid(),
             Err(reason) => report_fatal(&reason, Exit::Usage),
         };
@@ -96,6 +105,10 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
     // Each partition needs at least one open file.
     server::process::raise_open_file_limit();
     limit_core_dumps(&config);
+    let pod = match Box::pin(Pod::prepare(&args.pod, &mut config)).await {
+        Ok(pod) => pod,
+        Err(failure) => return report_fatal(&failure.message, failure.exit),
+    };
     // Install the handlers first. Without one, a signal during startup kills the process.
     let (shutdown, hangups) = match shutdown_signal()
         .and_then(|shutdown| Ok((shutdown, signal(SignalKind::hangup())?)))
@@ -103,7 +116,7 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
         Ok(signals) => signals,
         Err(error) => return report_fatal(&format!("signals: {error}"), Exit::Failed),
     };
-    let tier = match tier_location::open(location, &config.data).await {
+    let tier = match tier_location::open(config.tier_location.as_deref(), &config.data).await {
         Ok(tier) => tier,
         Err(reason) => return report_fatal(&reason, Exit::Usage),
     };
@@ -115,7 +128,11 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
         }
         Some(_) | None => error.to_string(),
     };
-    let server = match Box::pin(start(config, tier, args.file.as_deref())).await {
+    let started = tokio::select! {
+        started = Box::pin(start(config, tier, args.file.as_deref())) => started,
+        error = start_overdue(), if pod.is_some() => Err(error),
+    };
+    let server = match started {
         Ok(server) => server,
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
             return report_fatal(&explain(&error), Exit::Configuration);
@@ -143,7 +160,7 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
         }
     };
     let failure = tokio::select! {
-        signal = shutdown => {
+        signal = Box::pin(until_stop(shutdown, pod.as_ref(), &server)) => {
             tracing::info!(signal, "stopping");
             None
         }
@@ -162,7 +179,53 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
         report_fatal(reason, fault_exit(*fault));
         exit_immediately(fault_exit(*fault));
     }
+    if pod.is_some() {
+        let config = server.live().current();
+        limit_shutdown(config.safe_stop_wait + config.drain + POD_SHUTDOWN_TIMEOUT);
+    }
     report_exit(failure, server.shutdown().await)
+}
+
+/// Ends a start that hangs in a deleted pod, which the kubelet no longer probes.
+async fn start_overdue() -> io::Error {
+    let signal = match shutdown_signal() {
+        Ok(signal) => signal.await,
+        Err(error) => return error,
+    };
+    tokio::time::sleep(POD_START_TIMEOUT).await;
+    io::Error::other(format!("the node has not started within {POD_START_TIMEOUT:?} of {signal}"))
+}
+
+/// Waits for `signal`, and in a pod also until the node may stop. Returns the signal's name.
+async fn until_stop(
+    signal: impl Future<Output = &'static str>,
+    pod: Option<&Pod>,
+    server: &Server,
+) -> &'static str {
+    let Some(pod) = pod else { return signal.await };
+    let departure = async {
+        let name = signal.await;
+        pod.await_departure(server).await;
+        name
+    };
+    tokio::select! {
+        name = departure => name,
+        never = pod.publish(server) => match never {},
+    }
+}
+
+/// Ends the process after `limit`. A pod's grace period is sized for a scale-down, so the kubelet
+/// would not end a shutdown that hangs on the disk.
+fn limit_shutdown(limit: Duration) {
+    let watchdog = std::thread::Builder::new().name("shutdown-limit".to_owned()).spawn(move || {
+        #[expect(clippy::disallowed_methods, reason = "the runtime's timers may be blocked")]
+        std::thread::sleep(limit);
+        report_fatal(&format!("shutdown failed: it took over {limit:?}"), Exit::Failed);
+        exit_immediately(Exit::Failed);
+    });
+    if let Err(error) = watchdog {
+        tracing::warn!(%error, "cannot limit the time of the shutdown");
+    }
 }
 
 /// Starts the node. If no Kafka address is configured and the default port is in use, the node
