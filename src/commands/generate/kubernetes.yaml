@@ -6,9 +6,41 @@
 #end
 #if secure
 # Three brokers, each with its own volume, that require TLS and a login. Create the Secret ottla-tls before you apply this
-# file. It holds ca.crt, admin.json, and node-ID.crt and node-ID.key for each node id, and ca.crl after a revocation.
+# file. It holds ca.crt, admin.password, node-ID.crt and node-ID.key for each node id, and ca.crl after a revocation.
 #end
-# docs/operate/kubernetes.md describes the setup, scaling, and how to replace a lost volume.
+# These are the defaults of the Helm chart, which has options. docs/operate/kubernetes.md describes both.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: ottla
+  labels: { app: ottla }
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: ottla
+  labels: { app: ottla }
+rules:
+  - { apiGroups: [""], resources: [configmaps], resourceNames: [ottla-state], verbs: [get, patch] }
+  # A pod reads the size to tell a scale-down from a restart. Kustomize would not rename a StatefulSet that was named here.
+  - { apiGroups: [apps], resources: [statefulsets/scale], verbs: [get] }
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: ottla
+  labels: { app: ottla }
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: ottla }
+subjects:
+  - { kind: ServiceAccount, name: ottla }
+---
+# The pods record the members of the cluster here, so that lost volumes start no second one. Applying this file keeps the entries.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: ottla-state
+  labels: { app: ottla }
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -40,6 +72,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: ottla
+  labels: { app: ottla }
 spec:
   maxUnavailable: 1
   selector:
@@ -49,6 +82,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: ottla
+  labels: { app: ottla }
 spec:
   serviceName: ottla
   replicas: 3
@@ -60,14 +94,18 @@ spec:
     metadata:
       labels: { app: ottla }
       annotations:
+        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: links,tmp
         prometheus.io/scrape: "true"
         prometheus.io/port: "8080"
 #if secure
         prometheus.io/scheme: https
 #end
     spec:
-      # Covers --safe-stop-wait-ms, --drain-ms and the shutdown itself.
-      terminationGracePeriodSeconds: 180
+      serviceAccountName: ottla
+      # The time that a pod has to hand over its replicas in a scale-down. Other stops end within about three minutes.
+      terminationGracePeriodSeconds: 86400
+      # As process 1, the node would miss a SIGTERM that precedes its handler, and run for the whole grace period.
+      shareProcessNamespace: true
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
@@ -84,65 +122,41 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels: { app: ottla }
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app: ottla }
       containers:
         - name: ottla
           image: "{image}"
           # Kubernetes otherwise pulls an image without a tag even if it was loaded onto the node, as in kind or minikube.
           imagePullPolicy: IfNotPresent
-          command: ["/bin/sh", "-c"]
+          command: [ottla, server]
           args:
-            - |
-              set -eu
-              # The name of the headless Service, such as ottla.default.svc.cluster.local.
-              domain=$(hostname -d)
-              # The node id is the pod's ordinal plus one, unless the ConfigMap assigns the pod a new id.
-              id=$((${HOSTNAME##*-} + 1))
-              if [ -e "/etc/ottla-state/$HOSTNAME" ]; then id=$(cat "/etc/ottla-state/$HOSTNAME"); fi
-
-              # The image listens only on IPv4. A pod with an IPv6 address listens on both families.
-              case $(hostname -i) in
-                *:*) export OTTLA_HTTP='[::]:8080' OTTLA_KAFKA='[::]:9092' OTTLA_PEER='[::]:7001' ;;
-              esac
-
-              # Nodes 1 to 3 bootstrap the cluster. Every other node joins it through their pods.
-              initial= join=
-              for ordinal in 0 1 2; do
-                peer=ottla-$ordinal.$domain:7001
-                initial=$initial,$((ordinal + 1))=$peer
-                if [ "ottla-$ordinal" != "$HOSTNAME" ]; then join=$join,$peer; fi
-              done
-              cluster=--initial=${initial#,}
-              if [ "$id" -gt 3 ] || [ -e /etc/ottla-state/bootstrapped ]; then cluster=--join=${join#,}; fi
-
-              # Accept the names of the Services and pods, from ottla to ottla.default.svc.cluster.local.
-              hosts= name=$domain
-              while :; do
-                hosts="$hosts,$name,*.$name,ottla-client${name#ottla}"
-                case $name in *.*) name=${name%.*} ;; *) break ;; esac
-              done
-#if secure
-
-              if [ ! -e "/etc/ottla/node-$id.key" ]; then
-                echo "the Secret ottla-tls has no node-$id.key; add it from ottla security issue --node $id=NAMES" >&2
-                exit 78
-              fi
-              # Links, unlike copies, let the node load renewed certificates and revocation lists.
-              for file in ca.crt ca.crl admin.json public.crt public.key; do ln -sf "/etc/ottla/$file" /run/ottla; done
-              ln -sf "/etc/ottla/node-$id.crt" /run/ottla/node.crt
-              ln -sf "/etc/ottla/node-$id.key" /run/ottla/node.key
-#end
-
-              exec ottla server --node-id "$id" "$cluster" \
-                --advertise-http "$HOSTNAME.$domain:8080" \
-                --advertise-kafka "$HOSTNAME.$domain:9092" \
-                --advertise-peer "$HOSTNAME.$domain:7001" \
-                --http-host "${hosts#,}" \
-                --safe-stop-wait-ms 120000 --drain-ms 5000 \
+            # The node derives its id and its addresses from the name of its pod.
+            - --pod=$(POD_NAME)
 #if insecure
-                --cluster-secret-file /etc/ottla/cluster.secret --insecure
+            - --cluster-secret-file=/etc/ottla/cluster.secret
+            - --insecure
 #end
 #if secure
-                --secure /run/ottla
+            - --secure=/run/ottla
+#end
+            - --drain-ms=5000
+            - --safe-stop-wait-ms=120000
+          env:
+            - name: POD_NAME
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - { name: OTTLA_DATA, value: /data }
+            - name: OTTLA_MEMORY_LIMIT_BYTES
+              valueFrom: { resourceFieldRef: { resource: limits.memory, divisor: "1" } }
+#if secure
+            # These three let `kubectl exec` run commands as the administrator.
+            - { name: OTTLA_SERVER, value: "https://localhost:8080" }
+            - { name: OTTLA_CA, value: /run/ottla/ca.crt }
+            - { name: OTTLA_CREDENTIALS, value: /etc/ottla/admin.password }
 #end
           ports:
             - { name: http, containerPort: 8080 }
@@ -152,45 +166,46 @@ spec:
             httpGet: { path: /livez, port: http, scheme: {scheme} }
             periodSeconds: 2
             failureThreshold: 150
+            terminationGracePeriodSeconds: 180
           livenessProbe:
             httpGet: { path: /livez, port: http, scheme: {scheme} }
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            terminationGracePeriodSeconds: 180
           # A rolling update stops the next pod as soon as this probe passes.
           readinessProbe:
             httpGet: { path: /readyz/caught-up, port: http, scheme: {scheme} }
             periodSeconds: 2
             timeoutSeconds: 5
+          terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
           resources:
-            requests: { cpu: "1", memory: 1Gi }
+            requests: { cpu: 250m, memory: 2Gi }
             # The node sizes its caches and buffers by this limit.
             limits: { memory: 2Gi }
           volumeMounts:
             - { name: data, mountPath: /data }
-            - { name: secret, mountPath: /etc/ottla, readOnly: true }
-            - { name: state, mountPath: /etc/ottla-state, readOnly: true }
-#if secure
+            - { name: keys, mountPath: /etc/ottla, readOnly: true }
             - { name: links, mountPath: /run/ottla }
-#end
+            # `ottla inspect` and `ottla recover` work on a temporary copy.
+            - { name: tmp, mountPath: /tmp }
       volumes:
+        - name: keys
+          projected:
+            defaultMode: 0440
+            sources:
 #if insecure
-        - name: secret
-          secret: { secretName: ottla, defaultMode: 0440 }
+              - secret: { name: ottla }
 #end
 #if secure
-        - name: secret
-          secret: { secretName: ottla-tls, defaultMode: 0440 }
-        - name: links
-          emptyDir: {}
+              - secret: { name: ottla-tls }
 #end
-        # The operator creates this ConfigMap, so applying this file again does not reset it.
-        - name: state
-          configMap: { name: ottla-state, optional: true }
+        - { name: links, emptyDir: {} }
+        - { name: tmp, emptyDir: {} }
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:

@@ -1,5 +1,6 @@
 //! `ottla generate`: prints monitoring, deployment and configuration files that match this version.
 
+mod chart;
 mod containers;
 mod dashboard;
 
@@ -23,6 +24,11 @@ pub(crate) enum GenerateCommand {
     Systemd,
     /// Print Kubernetes manifests for three brokers
     Kubernetes(containers::KubernetesArgs),
+    /// Write the Helm chart
+    Chart {
+        /// The output directory, which must be new or empty
+        folder: PathBuf,
+    },
     /// Print a Compose file for three brokers on one machine
     Compose(containers::ImageArgs),
     /// Print a Containerfile for building an image with Podman or Docker
@@ -37,13 +43,20 @@ pub(crate) enum GenerateCommand {
     },
 }
 
-/// Prints the requested file, or writes the man pages.
+/// Prints the requested file, or writes the chart or the man pages.
 pub(crate) fn run(command: &GenerateCommand, output: &mut Output) -> Result<Exit, Failure> {
     let text = match command {
-        GenerateCommand::Alerts => include_str!("alerts.yaml").to_owned(),
+        GenerateCommand::Alerts => {
+            include_str!("../../../charts/ottla/files/alerts.yaml").to_owned()
+        }
         GenerateCommand::Dashboard => format!("{:#}", dashboard::dashboard()),
         GenerateCommand::Systemd => include_str!("ottla.service").to_owned(),
         GenerateCommand::Kubernetes(args) => containers::kubernetes(args),
+        GenerateCommand::Chart { folder } => {
+            chart::write(folder)?;
+            output.done(folder, |folder| format!("wrote the chart to {}", folder.display()))?;
+            return Ok(Exit::Done);
+        }
         GenerateCommand::Compose(image) => containers::compose(image),
         GenerateCommand::Containerfile => include_str!("Containerfile").to_owned(),
         GenerateCommand::Config => sample(),
