@@ -376,7 +376,8 @@ fn every_page_with_commands_has_a_test() {
     for (path, page) in pages() {
         let runs_ottla =
             commands(&page).iter().any(|it| it.starts_with("ottla ") || it.starts_with("curl "));
-        let is_tested = include_str!("commands.rs").contains(&format!("{path:?}"));
+        let tests = [include_str!("commands.rs"), include_str!("../../containers/manual.py")];
+        let is_tested = tests.iter().any(|test| test.contains(&format!("{path:?}")));
         assert!(is_tested || !runs_ottla, "no test runs the commands of {path}");
     }
 }
