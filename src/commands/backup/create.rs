@@ -63,7 +63,7 @@ pub(super) async fn run(
         match Content::Backups.remedy(root) {
             Ok(None) => {}
             Ok(Some(command)) => {
-                output.warn(format!("every user can read {backups}: run {command}"))
+                output.warn(format!("every user can read {backups}: run {command}"));
             }
             Err(error) => output.warn(format!("cannot check who can read {backups}: {error}")),
         }

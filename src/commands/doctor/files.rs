@@ -79,10 +79,10 @@ async fn find_remedy(content: Content, path: PathBuf) -> io::Result<Option<Strin
             (remedy, _) => remedy,
         }));
     })?;
-    let received = timeout(PATH_TIMEOUT, receiver).await.map_err(|_elapsed| {
+    let outcome = timeout(PATH_TIMEOUT, receiver).await.map_err(|_elapsed| {
         io::Error::other(format!("no response within {} s", PATH_TIMEOUT.as_secs()))
     })?;
-    received.map_err(io::Error::other)?
+    outcome.map_err(io::Error::other)?
 }
 
 fn judge(content: Content, path: &Path, remedy: io::Result<Option<String>>) -> Option<Finding> {

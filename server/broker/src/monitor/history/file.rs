@@ -91,7 +91,7 @@ impl HistoryFile {
                 .and_then(|mut it| it.write_all(text.as_bytes()))
         };
         written.inspect_err(|_| {
-            drop(File::options().append(true).create(true).mode(0o600).open(self.marker()))
+            drop(File::options().append(true).create(true).mode(0o600).open(self.marker()));
         })
     }
 
