@@ -681,6 +681,12 @@ impl Node {
         self.inner.transport.probe(address).await
     }
 
+    /// Connects [`NodeId::WHOEVER`] to another node, if its name has several addresses.
+    #[doc(hidden)]
+    pub fn try_next_join_address(&self) {
+        self.inner.transport.try_next_join_address();
+    }
+
     /// Sets the cluster id sent in future handshakes.
     pub fn set_cluster(&self, cluster: Uuid) {
         self.inner.transport.set_cluster(cluster);

@@ -5,10 +5,11 @@
 //! later attempt succeeds. An inbound handshake from the peer or a new address triggers an
 //! immediate attempt.
 
+use super::addresses::{AddressSearch, Cause, DialError, summarize};
 use super::backoff::{Backoff, HEALTHY_AFTER};
 use super::calls::PendingCalls;
 use super::frame::MessageRole;
-use super::handshake::{self, HandshakeRejection, HandshakeResponse};
+use super::handshake::{self, HandshakeRejection, HandshakeResponse, Hello};
 use super::lane::ConnectionClass;
 use super::local::LocalNodeContext;
 use super::network::{OutboundNetwork, Socket};
@@ -16,45 +17,17 @@ use super::node_id::NodeId;
 use super::peer::{DialTarget, Peer};
 use super::tls::{self, PeerTls, Secured};
 use super::wire::{self, FrameReader, FrameWriter};
+use futures::future::join_all;
 use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use uuid::Uuid;
 
 /// The number of empty frames that an idle connection sends per `silence_max` period.
 const HEARTBEATS_PER_TIMEOUT: u32 = 4;
-
-/// The reason why a connection attempt failed.
-enum DialError {
-    /// The peer's host refused the connection: no process listens on the port.
-    ConnectionRefused(String),
-    /// The peer rejected the handshake.
-    Rejected(HandshakeRejection),
-    /// Any other failure; the peer may be slow or partitioned away.
-    Failed(String),
-}
-
-impl DialError {
-    fn reason(&self) -> &str {
-        match self {
-            Self::ConnectionRefused(reason)
-            | Self::Rejected(HandshakeRejection { reason, .. })
-            | Self::Failed(reason) => reason,
-        }
-    }
-}
-
-impl From<io::Error> for DialError {
-    fn from(error: io::Error) -> Self {
-        if error.kind() == io::ErrorKind::ConnectionRefused {
-            Self::ConnectionRefused(error.to_string())
-        } else {
-            Self::Failed(error.to_string())
-        }
-    }
-}
 
 /// Runs until it is dropped.
 pub(super) async fn run(local: Arc<LocalNodeContext>, peer: Arc<Peer>, class: ConnectionClass) {
@@ -62,6 +35,7 @@ pub(super) async fn run(local: Arc<LocalNodeContext>, peer: Arc<Peer>, class: Co
     let mut target = peer.target();
     let mut backoff = Backoff::new(local.limits.redial_wait_min, local.limits.redial_wait_max);
     let mut last_address: Option<String> = None;
+    let mut search = AddressSearch::default();
     let mut reason = String::new();
     loop {
         let delay = backoff.next_delay(rand::random());
@@ -81,8 +55,8 @@ pub(super) async fn run(local: Arc<LocalNodeContext>, peer: Arc<Peer>, class: Co
         let primary = addresses.first().cloned();
         let mut failures: Vec<String> = Vec::new();
         for address in addresses {
-            match dial(&local, &peer, class, &address).await {
-                Ok(socket) => {
+            match dial(&local, &peer, class, &address, &mut search).await {
+                Ok((socket, has_alternatives)) => {
                     calls.open();
                     peer.on_connected(&local, class);
                     let established_at = Instant::now();
@@ -90,6 +64,9 @@ pub(super) async fn run(local: Arc<LocalNodeContext>, peer: Arc<Peer>, class: Co
                         cause = run_connection(&local, calls, class, socket) => cause,
                         () = address_changed(&mut target, primary.as_deref(), &address) => {
                             io::Error::other("the peer's address changed")
+                        }
+                        () = peer.next_address.notified(), if has_alternatives => {
+                            io::Error::other("trying the next address of the name")
                         }
                     };
                     calls.fail_written(&cause.to_string());
@@ -101,20 +78,25 @@ pub(super) async fn run(local: Arc<LocalNodeContext>, peer: Arc<Peer>, class: Co
                     last_address = Some(address);
                     break;
                 }
-                Err(error) => {
-                    failures.push(format!("{address}: {}", error.reason()));
+                Err(DialError { cause, reason }) => {
+                    failures.push(format!("{address}: {reason}"));
                     let reason = failures.join("; ");
-                    match error {
-                        DialError::ConnectionRefused(_) => {
+                    match cause {
+                        Cause::Io(io::ErrorKind::ConnectionRefused) => {
                             peer.on_dial_failed(class, &reason);
                             if last_address.as_ref() == Some(&address) {
                                 peer.on_exited(&local);
                             }
                         }
-                        DialError::Rejected(HandshakeRejection { code, .. }) => {
+                        Cause::Rejected(code) => {
+                            peer.set_refuses_secret(false);
                             peer.on_rejected(class, &HandshakeRejection { code, reason });
                         }
-                        DialError::Failed(_) => peer.on_dial_failed(class, &reason),
+                        Cause::SecretRefused => {
+                            peer.set_refuses_secret(true);
+                            peer.on_dial_failed(class, &reason);
+                        }
+                        Cause::Io(_) | Cause::OlderVersion => peer.on_dial_failed(class, &reason),
                     }
                 }
             }
@@ -123,47 +105,76 @@ pub(super) async fn run(local: Arc<LocalNodeContext>, peer: Arc<Peer>, class: Co
     }
 }
 
+/// Connects to the peer at any address of `name`. Also returns whether the name has several.
 async fn dial(
     local: &LocalNodeContext,
     peer: &Peer,
     class: ConnectionClass,
-    address: &str,
-) -> Result<Secured<Socket>, DialError> {
-    let handshake_timeout = local.limits.handshake_timeout;
-    let attempt = async {
-        let hello = local.hello(peer.node, peer.disk());
-        let mut socket = connect(local, peer.node, address).await?;
-        let secret = tls::handshake_secret(&socket, &local.secret);
-        let response = handshake::initiate(&mut socket, class, &hello, &secret).await;
-        let is_denied = |error: &io::Error| error.kind() == io::ErrorKind::PermissionDenied;
-        peer.set_refuses_secret(response.as_ref().is_err_and(is_denied));
-        match response? {
-            HandshakeResponse::Accepted => {
-                peer.mark_authenticated();
-                Ok(socket)
-            }
-            HandshakeResponse::Rejected(rejection) => Err(DialError::Rejected(rejection)),
-            HandshakeResponse::OlderVersion => {
-                let reason = "the peer runs an older version that cannot authenticate with the cluster secret";
-                Err(DialError::Failed(reason.to_owned()))
-            }
-        }
-    };
-    match timeout(handshake_timeout, attempt).await {
-        Ok(result) => result,
-        Err(_elapsed) => {
-            Err(DialError::Failed(format!("handshake timed out after {handshake_timeout:?}")))
-        }
+    name: &str,
+    search: &mut AddressSearch,
+) -> Result<(Secured<Socket>, bool), DialError> {
+    let addresses = local.network.resolve(name, local.limits.handshake_timeout).await?;
+    let has_alternatives = addresses.len() > 1;
+    let hello = local.hello(peer.node, peer.disk());
+    let attempt = |address| dial_address(local, &hello, class, address);
+    let socket = search.connect(peer.node, addresses, attempt).await?;
+    peer.set_refuses_secret(false);
+    peer.mark_authenticated();
+    Ok((socket, has_alternatives))
+}
+
+/// Checks that a node at some address of `name` accepts this node, and that none rejects it
+/// finally. The inner error is the reason for a rejection.
+pub(super) async fn probe(local: &LocalNodeContext, name: &str) -> io::Result<Result<(), String>> {
+    let addresses = local.network.resolve(name, local.limits.handshake_timeout).await?;
+    let hello = &local.hello(NodeId::WHOEVER, Uuid::nil());
+    let attempts = addresses.into_iter().map(|address| async move {
+        let result = dial_address(local, hello, ConnectionClass::Control, address.clone()).await;
+        result.map(drop).map_err(|error| (address, error))
+    });
+    let results = join_all(attempts).await;
+    let is_accepted = results.iter().any(Result::is_ok);
+    let failures: Vec<_> = results.into_iter().filter_map(Result::err).collect();
+    if is_accepted && !failures.iter().any(|(_, error)| error.cause.is_final()) {
+        return Ok(Ok(()));
+    }
+    let DialError { cause, reason } = summarize(failures, None);
+    match cause {
+        Cause::Rejected(_) | Cause::OlderVersion => Ok(Err(reason)),
+        Cause::SecretRefused => Err(io::Error::new(io::ErrorKind::PermissionDenied, reason)),
+        Cause::Io(kind) => Err(io::Error::new(kind, reason)),
     }
 }
 
-/// Connects using this node's network and TLS configuration.
-pub(super) async fn connect(
+/// Connects to one resolved address, and performs the handshake.
+async fn dial_address(
     local: &LocalNodeContext,
-    node: NodeId,
-    address: &str,
-) -> io::Result<Secured<Socket>> {
-    connect_with(&local.network, local.tls.as_ref(), node, address).await
+    hello: &Hello,
+    class: ConnectionClass,
+    address: String,
+) -> Result<Secured<Socket>, DialError> {
+    let handshake_timeout = local.limits.handshake_timeout;
+    let attempt = async {
+        let mut socket =
+            connect_with(&local.network, local.tls.as_ref(), hello.to, &address).await?;
+        let secret = tls::handshake_secret(&socket, &local.secret);
+        match handshake::initiate(&mut socket, class, hello, &secret).await {
+            Ok(HandshakeResponse::Accepted) => Ok(socket),
+            Ok(HandshakeResponse::Rejected(rejection)) => Err(rejection.into()),
+            Ok(HandshakeResponse::OlderVersion) => {
+                let reason = "the peer runs an older version that cannot authenticate with the cluster secret";
+                Err(DialError { cause: Cause::OlderVersion, reason: reason.to_owned() })
+            }
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                Err(DialError { cause: Cause::SecretRefused, reason: error.to_string() })
+            }
+            Err(error) => Err(error.into()),
+        }
+    };
+    timeout(handshake_timeout, attempt).await.unwrap_or_else(|_elapsed| {
+        let reason = format!("handshake timed out after {handshake_timeout:?}");
+        Err(DialError { cause: Cause::Io(io::ErrorKind::TimedOut), reason })
+    })
 }
 
 /// Connects, using TLS if it is configured. While a cluster migrates to TLS, falls back to

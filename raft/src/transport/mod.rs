@@ -18,6 +18,7 @@
 //! | `wire`      | reading and writing frames on a socket                              |
 //! | `calls`     | calls waiting to be written or for a reply, and their results       |
 //! | `dialler`   | keeps a connection up and sends its calls                           |
+//! | `addresses` | finds a peer among the addresses of a name                          |
 //! | `listener`  | accepts and admits connections, within `connection_limits`          |
 //! | `serving`   | requests of one inbound connection, with back-pressure              |
 //! | `probe`     | a manually driven connection                                        |
@@ -28,6 +29,7 @@
 //! Invariants: every queue is bounded (`limits`); `CallError::NotSent` means that no byte of the
 //! request was passed to a socket; every wait for a peer has a deadline.
 
+mod addresses;
 mod backoff;
 mod call_error;
 mod calls;
@@ -181,12 +183,13 @@ impl Transport {
     /// Checks whether the node at `address` accepts this node. The inner error is its reason for
     /// rejecting it.
     pub async fn probe(&self, address: &str) -> io::Result<Result<(), String>> {
-        let hello = self.local.hello(NodeId::WHOEVER, Uuid::nil());
-        let connecting = dialler::connect(&self.local, NodeId::WHOEVER, address);
-        let secret = &self.local.secret;
-        let result =
-            Probe::handshake_over(connecting, ConnectionClass::Control, &hello, secret).await?;
-        Ok(result.map(drop))
+        dialler::probe(&self.local, address).await
+    }
+
+    pub(crate) fn try_next_join_address(&self) {
+        if let Some(peer) = self.peers.get(NodeId::WHOEVER) {
+            peer.next_address.notify_waiters();
+        }
     }
 
     /// Sets the cluster id sent in future handshakes.

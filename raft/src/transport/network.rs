@@ -10,8 +10,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::time::timeout;
 
+/// The maximum number of addresses of one name that are tried.
+pub(super) const RESOLVED_ADDRESSES_MAX: usize = 64;
 /// The idle time after which TCP sends the first keepalive probe.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(5);
 /// The interval between TCP keepalive probes.
@@ -86,6 +89,16 @@ pub(super) enum OutboundNetwork {
 }
 
 impl OutboundNetwork {
+    /// Returns the addresses of `name`, which is `HOST:PORT`.
+    pub(super) async fn resolve(&self, name: &str, within: Duration) -> io::Result<Vec<String>> {
+        let Self::Tcp = self else { return Ok(vec![name.to_owned()]) };
+        let resolved = timeout(within, lookup_host(name)).await.map_err(|_elapsed| {
+            let reason = format!("the name was not resolved within {within:?}");
+            io::Error::new(io::ErrorKind::TimedOut, reason)
+        })??;
+        Ok(resolved.take(RESOLVED_ADDRESSES_MAX).map(|address| address.to_string()).collect())
+    }
+
     pub(super) async fn dial(&self, address: &str) -> io::Result<Socket> {
         let socket = match self {
             Self::Tcp => Socket::Tcp(TcpStream::connect(address).await?),

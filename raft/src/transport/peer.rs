@@ -11,7 +11,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
@@ -122,6 +122,8 @@ impl DialTarget {
 pub(super) struct Peer {
     pub(super) node: NodeId,
     pub(super) calls: PerClass<Arc<PendingCalls>>,
+    /// Ends the established connections that were made to one of several addresses of a name.
+    pub(super) next_address: Notify,
     target: watch::Sender<DialTarget>,
     liveness: Mutex<PeerLiveness>,
     /// Whether the peer has authenticated with the cluster secret.
@@ -166,6 +168,7 @@ impl Peer {
                     (class == ConnectionClass::Read).then_some(local.limits.requests_in_flight_max);
                 Arc::new(PendingCalls::new(node, *queue_limits.of(class), written_max))
             }),
+            next_address: Notify::new(),
             target: watch::Sender::new(DialTarget {
                 addresses: vec![address.to_owned()],
                 disk,

@@ -1,5 +1,5 @@
-//! A manually driven peer connection. It is used to identify the node at an address, and by tools
-//! and tests that send messages a transport would never send.
+//! A manually driven peer connection, for tools and tests that send messages a transport would
+//! never send.
 
 use super::dialler::connect_with;
 use super::frame::{FrameBuilder, FrameDecoder, Message, MessageRole};
@@ -63,7 +63,7 @@ impl Probe {
     }
 
     /// Performs the handshake on the connection that `connecting` establishes.
-    pub(super) async fn handshake_over(
+    async fn handshake_over(
         connecting: impl Future<Output = io::Result<Secured<Socket>>>,
         class: ConnectionClass,
         hello: &Hello,
