@@ -8,16 +8,19 @@ use bytes::{BufMut, Bytes};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::TlsConnector;
 
 /// The maximum size of a response.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// The longest wait for name resolution and a TCP connection.
-const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(5);
+pub(crate) const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(5);
+/// The maximum number of addresses of one name that are tried.
+const ADDRESSES_MAX: usize = 16;
 
 /// The reason why a connection is no longer usable.
 pub(crate) enum Failure {
@@ -68,8 +71,12 @@ impl Transport {
             Error::config("the address is not in the form host:port")
                 .with_hint("write it like kafka1:9092 or [::1]:9092")
         })?;
-        let connecting = TcpStream::connect((host, port));
-        let socket = tokio::time::timeout(timeout.min(CONNECT_TIMEOUT_MAX), connecting)
+        let limit = timeout.min(CONNECT_TIMEOUT_MAX);
+        let connecting = async {
+            let addresses = lookup_host((host, port)).await?.take(ADDRESSES_MAX).collect();
+            connect_to_any(addresses, limit).await
+        };
+        let socket = tokio::time::timeout(limit, connecting)
             .await
             .unwrap_or_else(|elapsed| Err(elapsed.into()))
             .map_err(|error| {
@@ -116,6 +123,20 @@ impl Transport {
     }
 }
 
+/// Gives each address an equal share of `limit`, so that a silent one cannot use it up.
+async fn connect_to_any(addresses: Vec<SocketAddr>, limit: Duration) -> io::Result<TcpStream> {
+    let share = limit / u32::try_from(addresses.len().max(1)).unwrap_or(u32::MAX);
+    let mut failure = io::Error::other("the name has no address");
+    for address in addresses {
+        failure = match tokio::time::timeout(share, TcpStream::connect(address)).await {
+            Ok(Ok(socket)) => return Ok(socket),
+            Ok(Err(error)) => error,
+            Err(elapsed) => elapsed.into(),
+        };
+    }
+    Err(failure)
+}
+
 async fn within<T>(
     timeout: Duration,
     operation: impl Future<Output = io::Result<T>>,
@@ -150,4 +171,23 @@ fn check_length(prefix: u32) -> Result<usize, Error> {
                 .with_hint("check that the port belongs to a Kafka listener")
         }
     })
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+    use tokio::net::{TcpListener, TcpSocket};
+
+    #[tokio::test]
+    async fn a_silent_address_does_not_hide_the_next() {
+        // Linux ignores connection requests while the backlog is full.
+        let silent = TcpSocket::new_v4().unwrap();
+        silent.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let silent = silent.listen(0).unwrap();
+        let _queued = TcpStream::connect(silent.local_addr().unwrap()).await.unwrap();
+        let broker = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addresses = [&silent, &broker].map(|it| it.local_addr().unwrap());
+        let socket = connect_to_any(addresses.to_vec(), CONNECT_TIMEOUT_MAX).await.unwrap();
+        assert_eq!(socket.peer_addr().unwrap(), addresses[1]);
+    }
 }

@@ -93,7 +93,11 @@ impl Client {
         ca: Option<&Path>,
     ) -> Result<Self, Error> {
         let base = parse_url(url)?;
-        let builder = reqwest::Client::builder().timeout(REQUEST_TIMEOUT).redirect(Policy::none());
+        // Only a connect timeout is divided among the addresses of a name.
+        let builder = reqwest::Client::builder()
+            .connect_timeout(REQUEST_TIMEOUT)
+            .timeout(REQUEST_TIMEOUT)
+            .redirect(Policy::none());
         let builder = match ca {
             Some(path) => builder.tls_certs_only(read_certificates(path)?),
             // Plain HTTP must work on a machine without root certificates.

@@ -56,6 +56,8 @@ impl TokenSource {
         let http = reqwest::Client::builder()
             .tls_backend_preconfigured(tls)
             .redirect(reqwest::redirect::Policy::none())
+            // This is divided among the addresses of the name, of which one may be silent.
+            .connect_timeout(crate::transport::CONNECT_TIMEOUT_MAX)
             .pool_max_idle_per_host(0)
             .build()
             .map_err(|error| Error::config(format!("cannot set up the OAuth client: {error}")))?;
