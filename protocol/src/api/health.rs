@@ -82,8 +82,8 @@ impl HealthReport {
 #[non_exhaustive]
 pub struct HealthProblem {
     /// `no_controller`, `node_down`, `leaderless`, `without_quorum`, `under_replicated`,
-    /// `broken_replica`, `lost_entries`, `membership`, `disk`, `certificate`, `tiering` or
-    /// `replicas_differ`. Later versions may add kinds.
+    /// `broken_replica`, `lost_entries`, `membership`, `disk`, `certificate`, `tiering`,
+    /// `replicas_differ`, `starved` or `settings`. Later versions may add kinds.
     #[cfg_attr(feature = "openapi", schema(value_type = String))]
     pub kind: HealthProblemKind,
     /// One sentence for an operator. Its wording may change.
@@ -121,6 +121,8 @@ pub enum HealthProblemKind {
     ReplicasDiffer = 12,
     /// A broker is starved of CPU time, unlike its peers.
     Starved = 13,
+    /// A setting differs between brokers in a way that makes requests fail.
+    Settings = 14,
     /// The broker runs another version, and has sent an unknown kind or none.
     // serde needs this variant last, and programs may rely on its number.
     #[serde(other)]

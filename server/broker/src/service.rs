@@ -5,7 +5,8 @@ use super::BrokerComponents;
 use super::cluster::{
     AwaitReconciliation, Change, CheckTlsFiles, GetBlockers, GetCertificates, GetCondition,
     GetDifferences, GetDisk, GetDistrusted, GetForks, GetInSync, GetObstacles, GetReplicaEnds,
-    GetStatus, InspectReplicas, Probe, ReadProbe, RecreateCoordinators, Register,
+    GetSharedSettings, GetStatus, InspectReplicas, Probe, ReadProbe, RecreateCoordinators,
+    Register,
 };
 use super::comparison::{
     ComparePage, GetContents, GetExpiryLimit, GetStateDigest, RepairFrom, ShareDifferences,
@@ -179,6 +180,7 @@ impl PeerService {
             GetBlockers::KIND => raw.serve::<GetBlockers>(cluster).await,
             GetCertificates::KIND => raw.serve::<GetCertificates>(cluster).await,
             CheckTlsFiles::KIND => raw.serve::<CheckTlsFiles>(cluster).await,
+            GetSharedSettings::KIND => raw.serve::<GetSharedSettings>(cluster).await,
             GetCondition::KIND => raw.serve::<GetCondition>(cluster).await,
             GetInSync::KIND => raw.serve::<GetInSync>(cluster).await,
             GetReplicaEnds::KIND => raw.serve::<GetReplicaEnds>(cluster).await,

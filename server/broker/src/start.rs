@@ -334,6 +334,7 @@ impl BrokerComponents {
         tasks.spawn("register", cluster().keep_registered());
         tasks.spawn("standing", cluster().watch_standing());
         tasks.spawn("settings", cluster().follow_settings());
+        tasks.spawn("mismatches", cluster().log_mismatches());
         tasks.spawn("check join", cluster().check_join());
         tasks.spawn("metadata members", cluster().maintain_metadata_group());
         tasks.spawn("repair", cluster().run_repairs());

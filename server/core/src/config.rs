@@ -12,6 +12,7 @@ mod node;
 mod plain_value;
 mod sample;
 pub mod share_defaults;
+mod shared;
 mod topic_settings;
 mod trace_url;
 pub mod units;

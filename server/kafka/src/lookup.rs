@@ -69,9 +69,9 @@ pub(super) fn offset(offset: u64) -> i64 {
 
 impl Client {
     /// Returns a broker's address on this client's listener, or `None` if the broker has no such
-    /// listener.
+    /// listener under any name.
     pub(super) fn address(&self, image: &Image, node: NodeId) -> Option<Address> {
-        let address = image.listeners_of(node)?.get(&*self.listener)?;
+        let address = self.broker().cluster().kafka_address(image, &self.listener, node)?;
         let (host, port) = address.rsplit_once(':')?;
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let rack = image.broker(node).and_then(|broker| broker.rack.clone());

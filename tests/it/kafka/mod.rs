@@ -4,6 +4,7 @@
 pub mod fetch_sessions;
 pub mod filtering;
 pub mod inbox;
+mod listeners;
 pub mod quotas;
 pub mod semantics;
 mod share;

@@ -339,6 +339,11 @@ impl Cluster {
                     Command::Register(broker.clone())
                 } else if image.version_of(id) != Some(software) {
                     Command::NoteSoftware { broker: id, software: software.clone() }
+                } else if *software == self.startup.software {
+                    // A starting broker may not have loaded its former names yet. One of another
+                    // version might not expect these aliases, and would register forever.
+                    let listeners = super::listeners::registration(image, id, listeners, &[]);
+                    Command::NoteListeners { broker: id, listeners }
                 } else {
                     Command::NoteListeners { broker: id, listeners: listeners.clone() }
                 });

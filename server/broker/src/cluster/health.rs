@@ -10,7 +10,7 @@ use futures::future::join3;
 use protocol::api::{HealthProblemKind as Kind, HealthReport, RaftGroupName};
 use protocol::{PartitionId, TopicPartition};
 use raft::{GroupId, NodeId};
-use server_core::metadata::Image;
+use server_core::metadata::{BrokerState, Image};
 use storage::DiskState;
 
 /// The maximum number of blocked partitions that a warning names.
@@ -25,7 +25,9 @@ impl Cluster {
             join3(self.replication_health(), self.blockers(blocking_age_ms), self.certificates())
                 .await;
         add_to_health(&mut health, certificates);
+        self.add_listener_mismatches(&mut health);
         health.warnings.extend(blocked_warning(&blockers));
+        health.warnings.extend(drained_warnings(&self.image()));
         health
     }
 
@@ -96,6 +98,15 @@ impl Cluster {
         }
         problems
     }
+}
+
+/// Names the drained brokers. A pod drains its broker if it is scaled away but cannot leave.
+fn drained_warnings(image: &Image) -> impl Iterator<Item = String> {
+    let brokers = image.brokers().map(|broker| broker.id);
+    brokers.filter(|id| image.state_of(*id) == BrokerState::Draining).map(|id| {
+        let replicas = pluralize(image.replica_count(id), "replica", "replicas");
+        format!("broker {id} is drained, and has {replicas}; undrain or decommission it")
+    })
 }
 
 /// Lists each unhealthy partition and coordinator under its most severe problem.

@@ -34,11 +34,11 @@ impl Cluster {
         loop {
             let image = Arc::clone(&images.borrow_and_update());
             let id = self.router.id();
-            let NodeStartupOptions { registration, software, initial_members, listeners, .. } =
-                &self.startup;
+            let NodeStartupOptions { registration, software, initial_members, .. } = &self.startup;
+            let listeners = self.listeners_to_register(&image);
             let is_registered = image.broker(id) == Some(registration)
                 && image.version_of(id) == Some(software)
-                && image.listeners_of(id) == Some(listeners);
+                && image.listeners_of(id) == Some(&listeners);
             if is_registered && *self.membership.caught_up.borrow() {
                 if images.changed().await.is_err() {
                     return;
@@ -59,7 +59,7 @@ impl Cluster {
                 broker: registration.clone(),
                 software: software.clone(),
                 founders: initial_members.clone(),
-                listeners: listeners.clone(),
+                listeners,
             };
             match self.change(register, Instant::now() + REGISTER_TIMEOUT).await {
                 Ok(changed) => {
@@ -75,6 +75,8 @@ impl Cluster {
                 }
                 Err(error) => {
                     tracing::debug!(node = %self.router.id(), %error, "not registered yet");
+                    // The node that answered may be waiting to join too.
+                    self.router.node().try_next_join_address();
                 }
             }
             let retry_at = Instant::now() + REGISTER_BACKOFF;

@@ -9,6 +9,8 @@
 //!     ├── claims ── topics that mirrors and restores write
 //!     ├── moves ── starts, lists and cancels replica moves
 //!     ├── membership ── registers this node, bootstraps the cluster, chooses the metadata voters
+//!     ├── listeners ── matches Kafka listeners whose names differ between brokers
+//!     ├── mismatches ── settings that must agree between brokers, but do not
 //!     ├── repair ── runs the planner on the controller, and starts its moves
 //!     ├── rebuild ── replaces replicas whose logs are damaged
 //!     ├── differences ── reports, keeps and replaces replicas that differ
@@ -51,9 +53,11 @@ mod halt;
 mod health;
 mod in_sync;
 mod inventory;
+mod listeners;
 mod liveness;
 mod log_ends;
 mod membership;
+mod mismatches;
 mod moves;
 mod plan;
 mod probe;
@@ -87,6 +91,7 @@ pub(super) use differences::{
 };
 pub(super) use halt::{GetForks, check_not_halted};
 pub(super) use in_sync::GetInSync;
+pub(super) use mismatches::GetSharedSettings;
 pub use queue_plans::QUEUE_TOPICS_MAX;
 pub(super) use queue_plans::{QUEUE_PARTITIONS_MAX, QUEUES_MAX, QueueChange, QueueOffsets};
 pub(super) use recovery::{InspectReplicas, RecreateCoordinators, finish_replacement};
@@ -269,7 +274,7 @@ impl Cluster {
         let view = |broker: &Registration| BrokerView {
             id: broker.id.0,
             http: broker.http.clone(),
-            kafka: image.listeners_of(broker.id).cloned().unwrap_or_default(),
+            kafka: image.listeners_of(broker.id).map(listeners::configured).unwrap_or_default(),
             peer: broker.peer.clone(),
             rack: broker.rack.clone(),
             alive: self.is_alive(broker.id),

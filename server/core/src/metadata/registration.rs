@@ -47,5 +47,6 @@ impl BrokerState {
 }
 
 /// The advertised address of each of a broker's Kafka listeners, by listener name. A client
-/// receives the addresses for the listener that it connected to.
+/// receives the addresses for the listener that it connected to. While a listener is being renamed,
+/// its former name has two entries as well: `NAME` and `NAME (alias)`.
 pub type Listeners = BTreeMap<String, String>;

@@ -8,13 +8,13 @@ use crate::state::HttpState;
 use crate::tier_health;
 use axum::Json;
 use axum::extract::State;
-use futures::future::join4;
+use futures::future::join5;
 use protocol::api::{BrokerView, ClusterView, HealthReport};
 use serde::{Deserialize, Serialize};
 use server_broker::BLOCKING_AGE_MS;
 use server_core::error::Error;
-use server_core::security::ResourceKind;
 use server_core::security::tls::BrokerCertificates;
+use server_core::security::{Operation, ResourceKind};
 use utoipa::{IntoParams, ToSchema};
 
 /// All brokers of the cluster.
@@ -89,11 +89,13 @@ pub(super) async fn health(
     let health = state.broker.cluster().health_report(query.blocking_age_ms());
     let tiers = state.broker.tiering().cluster_status();
     let schedules = state.broker.queues().schedule_warnings();
-    let (mut health, tiers, limits, schedules) =
-        join4(health, tiers, state.broker.limit_warnings(), schedules).await;
+    let shows_values = principal.may_cluster(Operation::DescribeConfigs);
+    let settings = state.broker.cluster().setting_warnings(shows_values);
+    let (mut health, tiers, limits, schedules, settings) =
+        join5(health, tiers, state.broker.limit_warnings(), schedules, settings).await;
     let is_visible = |topic: &str| principal.sees(ResourceKind::Topic, topic);
     health.warnings.extend(state.broker.replicas().disk_warnings(is_visible));
-    health.warnings.extend(limits.into_iter().chain(schedules));
+    health.warnings.extend(limits.into_iter().chain(schedules).chain(settings));
     tier_health::add_problems(&mut health, &tiers);
     Json(health)
 }

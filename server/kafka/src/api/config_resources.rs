@@ -192,7 +192,7 @@ fn broker_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, T
         rows.push((broker_name, Some(value), setting_type(topic_name, setting.default)));
     }
     if !name.is_empty() {
-        let listeners = image.listeners_of(client.id()).into_iter().flatten();
+        let listeners = client.broker().cluster().kafka_listeners().iter();
         let listeners: Vec<String> = listeners
             .map(|(name, address)| format!("{}://{address}", name.to_uppercase()))
             .collect();

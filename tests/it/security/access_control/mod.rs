@@ -5,6 +5,7 @@ mod caching;
 mod certificates;
 mod disks;
 mod event_source;
+mod mismatches;
 pub mod node;
 pub mod provider;
 mod queues;
