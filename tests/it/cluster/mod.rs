@@ -5,6 +5,7 @@ pub mod five_nodes;
 pub mod idempotence;
 pub mod in_process;
 pub mod moves;
+mod names;
 pub mod operations;
 mod planner;
 pub mod quorum;
