@@ -408,7 +408,8 @@ pub fn client_for(url: &str, timeout: Duration) -> Result<reqwest::Client, Strin
 fn client_builder(timeout: Duration) -> reqwest::ClientBuilder {
     // Another part of the program may have installed a provider already, which works equally well.
     drop(Arc::unwrap_or_clone(provider()).install_default());
-    reqwest::Client::builder().timeout(timeout).redirect(Policy::none())
+    // The connect timeout is divided among the addresses of a name, so a silent one hides no other.
+    reqwest::Client::builder().timeout(timeout).connect_timeout(timeout).redirect(Policy::none())
 }
 
 fn client_without_roots(timeout: Duration) -> reqwest::Client {
