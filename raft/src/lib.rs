@@ -55,7 +55,7 @@ pub use group::proposal::{Ordered, Payload, Proposal};
 pub use group::state::GroupHealth;
 pub use group::ticket::{ProposalObserver, ProposalProgress, Queued, Timeline};
 #[doc(hidden)]
-pub use healing::Verdict;
+pub use healing::{Cut, Verdict};
 pub use machine::{Machine, NoCommands};
 pub use member::Member;
 pub use node::{Node, NodeOptions};

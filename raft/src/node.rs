@@ -21,7 +21,7 @@ use crate::group::service::{reject, serve};
 use crate::group::stall::PendingAppends;
 use crate::group::state::{ForcedPacing, Inner as GroupInner};
 use crate::group::supervisor::{PREFERRED_LEADER_TIMEOUT, supervise};
-use crate::healing::{self, Healing, Verdict};
+use crate::healing::{self, Cut, Healing, Verdict};
 use crate::liveness::heartbeat::Heartbeat;
 use crate::liveness::quiescence::Quiescence;
 use crate::liveness::replica::ReplicaLiveness;
@@ -577,23 +577,23 @@ impl Node {
     }
 
     /// Makes one attempt to repair a group's log from its replicas on `peers`. The group may be
-    /// running, stopped or unable to open. `has_records` is false for a log of commands.
+    /// running, stopped or unable to open.
     #[doc(hidden)]
     pub fn heal<'a>(
         &'a self,
         id: GroupId,
         peers: &'a [NodeId],
-        has_records: bool,
+        cut: Cut,
     ) -> BoxFuture<'a, io::Result<Verdict>> {
         async move {
             // A log must not be cut under a core. Only such a repair delays opening and removal.
             let is_stopped = || self.group(id).is_none_or(|it| it.health() != GroupHealth::Running);
             let mut guard = None;
-            if !has_records && is_stopped() {
+            if cut != Cut::Never && is_stopped() {
                 guard = Some(self.inner.registry.lock_group(id).await).filter(|_| is_stopped());
             }
             let healing = Healing::new(&self.inner.store, &self.inner.transport, id);
-            healing.run(peers, guard.is_some()).await
+            healing.run(peers, if guard.is_some() { cut } else { Cut::Never }).await
         }
         .boxed()
     }

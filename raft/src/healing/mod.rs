@@ -18,6 +18,7 @@ use crate::offline::stored_vote;
 use crate::transport::{NodeId, Transport};
 use calls::{Peer, REQUEST_ENTRIES_MAX};
 use futures::future::join_all;
+pub use rules::Cut;
 use rules::{Report, TailPlan};
 use std::collections::BTreeSet;
 use std::io;
@@ -64,9 +65,8 @@ impl<'a> Healing<'a> {
         }
     }
 
-    /// Heals the log from `peers`. With `may_cut`, a log without records is cut at a hole that
-    /// the leader can replace only by a snapshot or by other entries.
-    pub(crate) async fn run(mut self, peers: &[NodeId], may_cut: bool) -> io::Result<Verdict> {
+    /// Heals the log from `peers`.
+    pub(crate) async fn run(mut self, peers: &[NodeId], cut: Cut) -> io::Result<Verdict> {
         let found = self.on_disk(Store::damage).await?;
         if found.is_empty() {
             return Ok(Verdict::Intact);
@@ -81,7 +81,9 @@ impl<'a> Healing<'a> {
 
         let voted = self.on_disk(stored_vote).await?.map_or(Term::ZERO, |vote| vote.term);
         let mut damage = self.on_disk(Store::damage).await?;
-        if let Some(hole) = damage.holes.first().filter(|_| may_cut)
+        // The outline is read again, because the entries that were just filled in must stay too.
+        if let Some(hole) = damage.holes.first()
+            && cut.is_allowed(&self.on_disk(Store::outline).await?, hole.entries.end)
             && let Some((from, floor)) = self.cut_at(hole, voted).await
         {
             self.on_disk(move |store, group| store.cut_damaged(group, from, floor)).await?;

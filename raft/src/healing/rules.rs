@@ -18,6 +18,27 @@ use serde::{Deserialize, Serialize};
 use storage::damage::Outline;
 use storage::{Index, Position, Term};
 
+/// The holes at which a stopped log may be cut, if the leader has purged or replaced their entries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cut {
+    /// The log is not cut.
+    Never,
+    /// Only a hole that no entry follows, because the log may have the last copy of its records.
+    AtEnd,
+    /// Any hole, because a snapshot replaces commands.
+    Anywhere,
+}
+
+impl Cut {
+    pub(super) fn is_allowed(self, log: &Outline, hole_end: Index) -> bool {
+        match self {
+            Self::Never => false,
+            Self::AtEnd => log.last().is_none_or(|last| last.index < hole_end),
+            Self::Anywhere => true,
+        }
+    }
+}
+
 /// A replica's description of itself.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Report {
@@ -133,6 +154,18 @@ mod tests {
     fn log(terms: &[(u64, u64)]) -> Outline {
         let terms = terms.iter().map(|(term, last)| (Term::new(*term), Index::new(*last)));
         Outline { terms: terms.collect(), ..Outline::default() }
+    }
+
+    #[test]
+    fn a_cut_at_the_end_deletes_no_entry() {
+        for (cut, hole_end, expected) in [
+            (Cut::Never, 12, false),
+            (Cut::AtEnd, 10, true),
+            (Cut::AtEnd, 9, false),
+            (Cut::Anywhere, 3, true),
+        ] {
+            assert_eq!(cut.is_allowed(&log(&[(1, 9)]), Index::new(hole_end)), expected, "{cut:?}");
+        }
     }
 
     #[test]

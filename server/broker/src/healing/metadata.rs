@@ -63,7 +63,7 @@ pub(crate) async fn open_metadata(
 
 async fn heal_until(node: &Node, peers: &[NodeId], deadline: Instant) -> io::Result<Verdict> {
     loop {
-        let verdict = node.heal(METADATA_GROUP, peers, false).await?;
+        let verdict = node.heal(METADATA_GROUP, peers, raft::Cut::Anywhere).await?;
         if verdict == Verdict::Intact || peers.is_empty() || Instant::now() >= deadline {
             return Ok(verdict);
         }

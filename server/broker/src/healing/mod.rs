@@ -11,7 +11,7 @@ pub(crate) use raft::Verdict;
 
 use crate::replicas::Replicas;
 use crate::routing::Router;
-use raft::{GroupHealth, GroupId, NodeId};
+use raft::{Cut, GroupHealth, GroupId, NodeId};
 use server_core::compaction::Progress;
 use server_core::config::LiveConfig;
 use server_core::metadata::{Image, METADATA_GROUP, Placement};
@@ -172,7 +172,8 @@ impl Healer {
             return Ok(Verdict::Waiting { damage: found.clone(), silent: peers });
         }
         let has_records = group != METADATA_GROUP && !image.is_coordinator(group);
-        let heal = || self.router.node().heal(group, &peers, has_records);
+        let cut = if has_records { Cut::Never } else { Cut::Anywhere };
+        let heal = || self.router.node().heal(group, &peers, cut);
         let verdict = heal().await?;
         match self.replicas.local_replica(group) {
             Some(partition) if tier::fill(&self.replicas, &partition).await? => heal().await,
@@ -185,7 +186,7 @@ impl Healer {
 
     /// Cuts the hole at the end of a stopped log, if the leader has replaced or purged its entries.
     async fn replace_end(&self, group: GroupId, peers: &[NodeId]) -> io::Result<Verdict> {
-        let verdict = self.router.node().heal(group, peers, false).await?;
+        let verdict = self.router.node().heal(group, peers, Cut::AtEnd).await?;
         // Opening the log of a replica that was just removed would create it again.
         let is_hosted =
             self.router.image().placement(group).is_some_and(|it| it.is_on(self.router.id()));
