@@ -59,7 +59,7 @@ impl PendingRetries {
     /// Returns the failure of an earlier batch that the client has to send again before `batch`.
     ///
     /// `committed` returns the producer's state in the partition. It shows whether the earlier
-    /// batch has been committed after all, or has been sent to another leader in the meantime.
+    /// batches have been committed after all, or have been sent to another leader in the meantime.
     pub(super) fn blocking_failure(
         &self,
         group: GroupId,
@@ -71,7 +71,7 @@ impl PendingRetries {
         let earlier = failed.get_mut(&key)?;
         if earlier.precedes(batch)
             && earlier.blocks_left > 0
-            && !committed().is_some_and(|producer| earlier.is_covered_by(&producer))
+            && committed().is_none_or(|producer| leaves_gap(batch, &producer))
         {
             earlier.blocks_left -= 1;
             return Some(earlier.failure.clone());
@@ -85,12 +85,13 @@ impl FailedBatch {
     fn precedes(&self, batch: &Sequenced) -> bool {
         batch.epoch == self.batch.epoch && batch.is_ahead_of(self.batch.first)
     }
+}
 
-    fn is_covered_by(&self, producer: &ProducerSummary) -> bool {
-        producer.epoch > self.batch.epoch
-            || (producer.epoch == self.batch.epoch
-                && !self.batch.is_ahead_of(producer.last_sequence))
-    }
+/// Returns whether any batch before this one is not committed. Those between the first failed batch
+/// and this one have failed too.
+fn leaves_gap(batch: &Sequenced, producer: &ProducerSummary) -> bool {
+    let due = Sequenced { last: producer.last_sequence, ..*batch }.next();
+    producer.epoch < batch.epoch || (producer.epoch == batch.epoch && batch.is_ahead_of(due))
 }
 
 #[cfg(test)]
@@ -124,6 +125,14 @@ mod tests {
         assert!(is_blocked(&retries, batch(5), 3) && is_blocked(&retries, batch(6), 3));
         assert!(!is_blocked(&retries, batch(4), 3));
         assert!(!is_blocked(&retries, batch(5), 3));
+    }
+
+    #[test]
+    fn a_batch_does_not_overtake_a_blocked_one_when_the_first_one_commits() {
+        let retries = after_failure(ErrorKind::OutcomeUnknown);
+        assert!(is_blocked(&retries, batch(5), 3));
+        assert!(is_blocked(&retries, batch(6), 4));
+        assert!(!is_blocked(&retries, batch(5), 4));
     }
 
     #[test]

@@ -266,22 +266,34 @@ impl Replicas {
     ) -> Result<Started, NotServed> {
         let replicated = self.replicated(target.group).ok_or_else(NotServed::no_leader)?;
         let producers = &replicated.producers;
-        if submitter.is_in_order() {
+        let is_in_order = submitter.is_in_order();
+        if is_in_order {
             self.check_first_batch(target, producers, &batch)?;
         }
-        if let Some(enlistment) = enlistment {
+        let started = if let Some(enlistment) = enlistment {
             let started =
                 partition.start_transactional(append, batch, producers, submitter, *enlistment);
-            return Ok(Box::pin(started).await?);
-        }
-        if ProducerId::new(batch.producer_id).is_some_and(ProducerId::is_transactional) {
+            Box::pin(started).await?
+        } else if ProducerId::new(batch.producer_id).is_some_and(ProducerId::is_transactional) {
             let message = format!(
                 "{}: producer {} may write only in transactions",
                 target.name, batch.producer_id
             );
             return Err(Error::new(ErrorKind::InvalidTransactionState, message).into());
+        } else {
+            partition.start_sequenced(append, batch, producers, submitter, None).await
+        };
+        // After a sequence error, librdkafka sends the unacknowledged batches of all its partitions
+        // again in a new epoch, which duplicates those that were committed.
+        if let Started::Finished(Receipt::Refused(SequenceRejection::Gap { due })) = started
+            && is_in_order
+            && producers.may_fill_gap()
+        {
+            let message =
+                format!("{}: sequence {due} of this producer has not arrived yet", target.name);
+            return Err(Error::new(ErrorKind::Busy, message).into());
         }
-        Ok(partition.start_sequenced(append, batch, producers, submitter, None).await)
+        Ok(started)
     }
 
     /// Rejects a batch with a retriable error if the first batch of its producer may still be in

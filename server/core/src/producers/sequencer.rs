@@ -42,10 +42,10 @@ use storage::planted;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// How long after a leader change a producer's first batch may still be in flight to the previous
-/// leader. It exceeds the default request timeout of Kafka clients (30 s) and stays well below
-/// their delivery timeout (120 s).
-const FIRST_BATCH_TIMEOUT: Duration = Duration::from_secs(45);
+/// How long after a leader change a producer's batch may still be in flight to the previous leader.
+/// It exceeds the default request timeout of Kafka clients (30 s) and stays well below their
+/// delivery timeout (120 s).
+const OVERTAKEN_BATCH_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The producer state of a partition, shared between its state machine and the append path.
 #[derive(Default)]
@@ -60,6 +60,8 @@ struct Inner {
     term: Term,
     /// When `term` replaced an earlier term in which producers wrote.
     leader_changed: Option<Instant>,
+    /// When a claim was last released, so that its producer had to send the batch again.
+    released: Option<Instant>,
     pending: BTreeMap<ProducerId, PendingProducerBatches>,
     /// The number of claims so far, used to give each claim a unique number.
     claims: u64,
@@ -196,7 +198,16 @@ impl ProducerStateManager {
         let is_in_flight = inner.pending.get(&id).is_some_and(|it| !it.in_flight.is_empty());
         !is_in_flight
             && !inner.table.contains(id)
-            && inner.leader_changed.is_some_and(|at| at.elapsed() < FIRST_BATCH_TIMEOUT)
+            && inner.leader_changed.is_some_and(|at| at.elapsed() < OVERTAKEN_BATCH_TIMEOUT)
+    }
+
+    /// Returns whether a gap may be a batch that its producer will send again, because it went to
+    /// the previous leader or was released.
+    #[doc(hidden)]
+    pub fn may_fill_gap(&self) -> bool {
+        let inner = self.lock();
+        let disturbed = inner.leader_changed.max(inner.released);
+        disturbed.is_some_and(|at| at.elapsed() < OVERTAKEN_BATCH_TIMEOUT)
     }
 
     /// Returns whether `batch` repeats one that is committed, or else whether it repeats one that
@@ -303,7 +314,9 @@ impl ProducerStateManager {
     }
 
     fn release(&self, id: ProducerId, claim: u64) {
-        self.lock().update(id, |pending| pending.in_flight.retain(|entry| entry.claim != claim));
+        let mut inner = self.lock();
+        inner.released = Some(Instant::now());
+        inner.update(id, |pending| pending.in_flight.retain(|entry| entry.claim != claim));
     }
 
     /// Removes the waiters of a producer that have been dropped.
@@ -325,7 +338,9 @@ impl Inner {
     /// Starts a new term. Proposals from earlier terms are either in the log by now or never will
     /// be.
     fn begin_term(&mut self, term: Term) {
-        self.leader_changed = (self.term != Term::default()).then(Instant::now);
+        // A replica that starts from a snapshot knows of earlier writes only by its table.
+        let had_writes = self.term != Term::default() || !self.table.summaries().is_empty();
+        self.leader_changed = had_writes.then(Instant::now);
         self.term = term;
         self.pending.clear();
         if planted!(ForgetProducers) {

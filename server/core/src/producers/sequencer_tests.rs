@@ -208,6 +208,26 @@ async fn a_new_producer_starts_at_zero_only_shortly_after_a_leader_change() {
     assert!(!manager.may_overtake_first_batch(T2, &Sequenced { first: 0, ..other }));
     assert!(!manager.may_overtake_first_batch(T2, &batch(1)), "this producer has state");
 
-    tokio::time::advance(FIRST_BATCH_TIMEOUT).await;
+    tokio::time::advance(OVERTAKEN_BATCH_TIMEOUT).await;
     assert!(!manager.may_overtake_first_batch(T2, &other));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gap_may_be_filled_for_a_while_after_a_release_or_a_leader_change() {
+    let manager = Arc::new(ProducerStateManager::default());
+    let claim = manager.claim(T1, &batch(0), GapWait::Over);
+    assert!(!manager.may_fill_gap());
+    drop(claim);
+    assert!(manager.may_fill_gap());
+    tokio::time::advance(OVERTAKEN_BATCH_TIMEOUT).await;
+    assert!(!manager.may_fill_gap());
+    let _claim = manager.claim(T2, &batch(0), GapWait::Over);
+    assert!(manager.may_fill_gap());
+
+    let mut table = Table::default();
+    table.apply(&batch(0), Offset::ZERO);
+    let new_replica = Arc::new(ProducerStateManager::default());
+    new_replica.restore(table);
+    assert!(matches!(new_replica.claim(T2, &batch(2), GapWait::Over), ClaimResult::Refused(_)));
+    assert!(new_replica.may_fill_gap());
 }

@@ -137,26 +137,27 @@ async fn a_batch_does_not_overtake_one_that_failed_temporarily() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_leader_waits_for_the_first_batch_of_a_new_producer() {
+async fn a_new_leader_waits_for_batches_that_went_to_the_previous_one() {
     let mut cluster = Cluster::start(Options::three("segment")).await;
     cluster.create_topic("t", 1, json!({})).await;
     deliver(&cluster, 1, 0).await;
     cluster.kill(cluster.leader("t", 0).await);
 
-    // The first batch of producer 2 went to the previous leader.
-    let overtaking = eventually("a new leader responds", async || {
+    // Batch 1 of producer 1 and the first batch of producer 2 went to the previous leader.
+    let mut connection = eventually("a new leader responds", async || {
         let leader = cluster.leader("t", 0).await;
         let mut connection = Connection::connect(&cluster.nodes[leader].kafka).await;
-        let probe_code =
-            error_code(&connection.call(PRODUCE, &produce_request("t", &["probe"])).await);
-        if probe_code != ErrorCode::NONE {
-            return None;
-        }
-        Some(error_code(&connection.call(PRODUCE, &sequenced_request(2, 1)).await))
+        let probe = connection.call(PRODUCE, &produce_request("t", &["probe"])).await;
+        (error_code(&probe) == ErrorCode::NONE).then_some(connection)
     })
     .await;
-    assert!(RETRIABLE.contains(&overtaking), "{:?}", overtaking.name());
-    deliver(&cluster, 2, 0).await;
-    deliver(&cluster, 2, 1).await;
+    for (producer, sequence) in [(1, 2), (2, 1)] {
+        let overtaking =
+            error_code(&connection.call(PRODUCE, &sequenced_request(producer, sequence)).await);
+        assert!(RETRIABLE.contains(&overtaking), "{producer}: {:?}", overtaking.name());
+        deliver(&cluster, producer, sequence - 1).await;
+        deliver(&cluster, producer, sequence).await;
+    }
+    assert_eq!(sequences(&cluster, 1).await, [0, 1, 2]);
     assert_eq!(sequences(&cluster, 2).await, [0, 1]);
 }
