@@ -60,7 +60,8 @@ class Life:
         self.cluster.kubectl("cordon", self.cluster.node)
         self.brokers.scale(4)
         self.brokers.wait_for_pods(4)
-        assert_refused(["helm", "install", "ottla", "./ottla-chart", "--take-ownership"], "upgrade with replicas=4 first")
+        take_over = ["helm", "install", "ottla", "./ottla-chart", "--take-ownership", "--set=security.enabled=true"]
+        assert_refused(take_over, "upgrade with replicas=4 first")
         self.brokers.scale(3)
         self.brokers.wait_for_pods(3)
         self.cluster.kubectl("uncordon", self.cluster.node)
