@@ -168,7 +168,14 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
             tracing::info!("stopping: standard input was closed");
             None
         }
-        failure = server.failure() => Some(failure),
+        failure = server.failure() => {
+            if failure.cause == Cause::Refused && pod.as_ref().is_some_and(Pod::is_leaving) {
+                tracing::info!("stopping: this node has left the cluster");
+                None
+            } else {
+                Some(failure)
+            }
+        }
         never = systemd::ping_watchdog() => match never {},
         never = follow_settings(&server, filter, level, hangups, args.file.as_deref()) => match never {},
     };
@@ -196,7 +203,8 @@ async fn start_overdue() -> io::Error {
     io::Error::other(format!("the node has not started within {POD_START_TIMEOUT:?} of {signal}"))
 }
 
-/// Waits for `signal`, and in a pod also until the node may stop. Returns the signal's name.
+/// Waits for `signal`, and returns its name. A pod also stops for a new address, and in either case
+/// first waits until it may.
 async fn until_stop(
     signal: impl Future<Output = &'static str>,
     pod: Option<&Pod>,
@@ -204,7 +212,10 @@ async fn until_stop(
 ) -> &'static str {
     let Some(pod) = pod else { return signal.await };
     let departure = async {
-        let name = signal.await;
+        let name = tokio::select! {
+            name = signal => name,
+            () = pod.await_new_address(server) => "none",
+        };
         pod.await_departure(server).await;
         name
     };

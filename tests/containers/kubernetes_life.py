@@ -80,6 +80,13 @@ class Life:
         self.survived("a listener is added")
         self.start_load("payments", outside=True)
 
+    def change_a_port(self):
+        patch = [{"op": "replace", "path": "/spec/ports/0/nodePort", "value": 30200}]
+        self.cluster.kubectl("patch", "service/ottla-2-external", "--type=json", "--patch", json.dumps(patch))
+        wait_for("the broker advertises it", lambda: self.brokers.members()[103]["kafka"]["external"] == "kafka.example:30200")
+        self.brokers.wait_until_healthy(101, 102, 103)
+        self.survived("a Service gets another port")
+
     def restart(self):
         before = self.brokers.processes()
         self.manual.run("Rolling updates")
@@ -193,6 +200,7 @@ def run(cluster):
     life.lose_two_volumes()
     life.renew_certificates()
     life.catch_up_with_little_memory()
+    life.change_a_port()
     life.scrape()
     life.verify_loads()
     assert not manual.unused, f"no step runs these blocks of the manual: {manual.unused}"

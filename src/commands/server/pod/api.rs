@@ -168,7 +168,9 @@ fn classify(code: StatusCode, body: &[u8]) -> ApiError {
         return ApiError::Unavailable(code.to_string());
     };
     match reason.as_str() {
-        "NotFound" => ApiError::Missing(format!("{message}; apply the chart or manifests again")),
+        "NotFound" => ApiError::Missing(format!(
+            "{message}; apply the chart or manifests with the intended replicas"
+        )),
         "Unauthorized" | "Forbidden" => ApiError::Denied(message),
         _ => ApiError::Unavailable(message),
     }

@@ -7,6 +7,7 @@ use raft::NodeId;
 use server::Server;
 use server::broker::MoveRequest;
 use server::metadata::{BrokerState, MoveCause};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -65,6 +66,7 @@ impl Pod {
                 Step::Leave => {
                     if earlier_state.is_none() {
                         earlier_state = Some(self.state(server));
+                        self.is_leaving.store(true, Ordering::Relaxed);
                         // The label comes first: a node without replicas is removed at once.
                         self.write_label(true).await;
                     }

@@ -29,6 +29,7 @@ use server::config::{Config, InitialMember, KafkaListener};
 use std::convert::Infallible;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -85,6 +86,9 @@ pub(super) struct Pod {
     data: PathBuf,
     /// Whether the volume had the label of this node at the start.
     is_labelled: bool,
+    /// The value of `--pod-external-host`, and the address that the node advertises for it.
+    external: Option<(String, String)>,
+    is_leaving: AtomicBool,
 }
 
 impl Pod {
@@ -130,8 +134,20 @@ impl Pod {
             break plan;
         };
         configure(config, &names, &plan).map_err(refusal)?;
-        let is_labelled = volume.holds(plan.node);
-        Ok(Some(Self { names, api, node: plan.node, data: config.data.clone(), is_labelled }))
+        Ok(Some(Self {
+            names,
+            api,
+            node: plan.node,
+            data: config.data.clone(),
+            is_labelled: volume.holds(plan.node),
+            external: args.external_host.clone().zip(plan.placement.external),
+            is_leaving: AtomicBool::new(false),
+        }))
+    }
+
+    /// Returns whether this pod has asked the cluster to remove its node.
+    pub(super) fn is_leaving(&self) -> bool {
+        self.is_leaving.load(Ordering::Relaxed)
     }
 
     /// Labels the volume, and keeps the roster current for the lifetime of the node.

@@ -1,10 +1,18 @@
 //! Finds the zone of a pod, and its address outside the Kubernetes cluster.
 
-use super::PodArgs;
 use super::api::{Api, ApiError, address};
 use super::names::Names;
+use super::{Pod, PodArgs};
+use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use server::Server;
+use std::future::pending;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// The interval at which a running pod reads its Service again.
+const ADDRESS_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Where a pod is.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -28,14 +36,43 @@ impl Placement {
             placement.rack = Some(rack.to_owned());
         }
         if let Some(host) = &args.external_host {
-            let name = format!("{}-external", names.pod);
-            let external = external_address(&api.service(&name).await?, host).ok_or_else(|| {
-                ApiError::Missing(format!("the Service {name} has no external address yet"))
-            })?;
-            placement.external = Some(external);
+            placement.external = Some(read_external(host, names, api).await?);
         }
         Ok(placement)
     }
+}
+
+impl Pod {
+    /// Returns when this node should restart, because its Service has another address than the
+    /// advertised one.
+    pub(in super::super) async fn await_new_address(&self, server: &Server) {
+        let Some((host, advertised)) = &self.external else { return pending().await };
+        loop {
+            // Pods that started together must not all find it safe to stop at the same moment.
+            sleep(ADDRESS_INTERVAL + Duration::from_secs(self.names.ordinal)).await;
+            match read_external(host, &self.names, &self.api).await {
+                Ok(address) if address != *advertised => {
+                    tracing::warn!(
+                        "the external address is now {address}, so this node restarts once that is safe"
+                    );
+                    let check = server.broker().cluster().safe_to_stop(NodeId(self.node));
+                    if Box::pin(check).await.is_ok_and(|view| view.in_the_way.is_empty()) {
+                        return;
+                    }
+                }
+                Err(ApiError::Missing(reason)) => {
+                    tracing::warn!("outside clients cannot reach this node: {reason}");
+                }
+                Ok(_) | Err(ApiError::Denied(_) | ApiError::Unavailable(_)) => {}
+            }
+        }
+    }
+}
+
+async fn read_external(host: &str, names: &Names, api: &Api) -> Result<String, ApiError> {
+    let name = format!("{}-external", names.pod);
+    external_address(&api.service(&name).await?, host)
+        .ok_or_else(|| ApiError::Missing(format!("the Service {name} has no external address yet")))
 }
 
 /// Returns the address of a pod's Service. `host` replaces that of a load balancer, unless empty.
