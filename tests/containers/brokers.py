@@ -9,7 +9,7 @@ IMAGE = "registry.example/ottla:0.6.0"
 
 
 def upgrade(*values):
-    return ["helm", "upgrade", "ottla", "./ottla-chart", "--reuse-values", *(f"--set={value}" for value in values)]
+    return ["helm", "upgrade", "ottla", "./ottla-chart", "--reset-then-reuse-values", *(f"--set={value}" for value in values)]
 
 
 class Brokers:
