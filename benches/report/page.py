@@ -5,9 +5,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 import plan
-from charts import draw_bars
 from ratios import ratios
 from results import Results, Row
+
+from charts import draw_bars
 
 PAGE = "reference/benchmarks.md"
 SECTION = re.compile(r"<!-- generated: ([a-z0-9-]+) -->\n.*?<!-- end -->", re.DOTALL)
