@@ -68,9 +68,18 @@ class Brokers:
         self.kubectl("delete", "pod", "--grace-period=1", *pods)
         self.wait_for_refusal(*ordinals)
 
+    def schedule(self, pod):
+        """Deletes a pod that stays pending after its claim was replaced, as the manual says. Returns whether it was scheduled."""
+        try:
+            return self.kubectl("wait", "--for=condition=PodScheduled", "--timeout=20s", pod)
+        except support.CommandFailed:
+            self.kubectl("delete", pod)
+            return False
+
     def wait_for_refusal(self, *ordinals):
         """Waits until pods with empty volumes have refused to start, and checks that they wrote nothing."""
         for ordinal in ordinals:
+            wait_for(f"pod {ordinal} is scheduled", lambda ordinal=ordinal: self.schedule(f"pod/{self.name}-{ordinal}"))
             self.wait_for_log(ordinal, "A wiped or new disk needs a node id")
             volume = self.cluster.volume_path(f"data-{self.name}-{ordinal}")
             assert [path.name for path in volume.iterdir()] == ["lost+found"]
