@@ -220,6 +220,8 @@ impl World {
             if is_graceful { cluster.terminate(*node).await } else { cluster.kill(*node) }
         }
         for node in nodes {
+            // The cluster thus spends most of its time in the middle of a rolling rename.
+            cluster.nodes[*node].renames_listener ^= nodes.len() == 1;
             cluster.start_node(*node);
         }
         self.await_restart().await;

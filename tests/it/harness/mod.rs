@@ -119,6 +119,8 @@ pub struct Node {
     pub http: String,
     pub peer: String,
     pub kafka: String,
+    /// Whether the next start gives the Kafka listener another name than the default.
+    pub renames_listener: bool,
     pub data: PathBuf,
     child: Option<Child>,
 }
@@ -147,7 +149,15 @@ pub fn free_addresses(count: usize) -> Vec<String> {
 impl Node {
     fn new(id: u64, addresses: &[String], dir: &Path) -> Self {
         let [http, peer, kafka] = [0, 1, 2].map(|index| addresses[index].clone());
-        Self { id, http, peer, kafka, data: dir.join(format!("node-{id}")), child: None }
+        Self {
+            id,
+            http,
+            peer,
+            kafka,
+            renames_listener: false,
+            data: dir.join(format!("node-{id}")),
+            child: None,
+        }
     }
 }
 
@@ -198,6 +208,7 @@ impl Cluster {
     /// Returns the command that starts a node, for tests that modify it or expect it to fail.
     pub fn command(&self, index: usize) -> Command {
         let node = &self.nodes[index];
+        let listener = if node.renames_listener { "renamed=" } else { "" };
         let mut command = ottla();
         command
             .arg("server")
@@ -205,7 +216,7 @@ impl Cluster {
             .args(["--data", node.data.to_str().unwrap()])
             .args(["--http", &node.http])
             .args(["--peer", &node.peer])
-            .args(["--kafka", &node.kafka])
+            .args(["--kafka", &format!("{listener}{}", node.kafka)])
             .arg(if index < self.options.nodes {
                 format!("--initial={}", self.initial_members())
             } else {
