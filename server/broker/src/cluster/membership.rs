@@ -75,7 +75,7 @@ impl Cluster {
                 }
                 Err(error) => {
                     tracing::debug!(node = %self.router.id(), %error, "not registered yet");
-                    // The node that answered may be waiting to join too.
+                    // The peer may be waiting to join too.
                     self.router.node().try_next_join_address();
                 }
             }

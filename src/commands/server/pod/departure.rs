@@ -19,7 +19,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// that the earlier one is down, and waits for its return.
 const STOP_SPACING: Duration = Duration::from_secs(15);
 
-/// What a pod does after SIGTERM.
+/// The action of a pod after SIGTERM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     /// Stops with its replicas, because it will return or the whole cluster is stopping.

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 /// The interval at which a running pod reads its Service again.
 const ADDRESS_INTERVAL: Duration = Duration::from_secs(20);
 
-/// Where a pod is.
+/// The rack and the external address of a pod.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Placement {
     pub(super) rack: Option<String>,

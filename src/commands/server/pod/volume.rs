@@ -18,7 +18,7 @@ const DATA_DIRECTORIES: [&str; 3] = ["state", "segments", "entries"];
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Label {
     pub(super) node: u64,
-    /// Whether the node has asked to be decommissioned because of a scale-down.
+    /// Whether the node has requested its decommission in a scale-down.
     pub(super) is_leaving: bool,
 }
 
@@ -32,7 +32,7 @@ impl Label {
     }
 }
 
-/// What a starting pod finds on its volume.
+/// The state of the volume at startup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Volume {
     pub(super) has_data: bool,
