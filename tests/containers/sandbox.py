@@ -101,6 +101,18 @@ def supervise(command, work):
         assert not changes, f"the host has changed while the sandbox ran: {sorted(changes)}"
 
 
+def enter_leaf(root):
+    """Moves the sandbox's processes into one cgroup beside that of the pods, as a machine's services are.
+
+    In the root, each thread would weigh half as much as all pods together, and fifty clients would leave each broker 1 % of a core.
+    """
+    leaf = root / "init"
+    leaf.mkdir()
+    for pid in [1, os.getpid()]:
+        (leaf / "cgroup.procs").write_text(str(pid))
+    return leaf
+
+
 def mount_kernel_files(work):
     """Mounts this sandbox's view of /proc and /sys, and returns the cgroups of its processes."""
     mounted = hierarchies()
@@ -118,11 +130,8 @@ def mount_kernel_files(work):
         point.mkdir(exist_ok=True)
         run("mount", "-t", *(["cgroup", "-o", controllers] if controllers else ["cgroup2"]), "cgroup", point)
     if not IS_CGROUP_V2:
-        return [point for point, _, _ in mounted]
-    leaf = CGROUPS / "init"
-    leaf.mkdir()
-    for pid in [1, os.getpid()]:
-        (leaf / "cgroup.procs").write_text(str(pid))
+        return [enter_leaf(point) if "cpu" in controllers.split(",") else point for point, controllers, _ in mounted]
+    leaf = enter_leaf(CGROUPS)
     controllers = (CGROUPS / "cgroup.controllers").read_text().split()
     (CGROUPS / "cgroup.subtree_control").write_text(" ".join(f"+{name}" for name in controllers))
     return [leaf]
