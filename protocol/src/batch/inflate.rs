@@ -12,6 +12,7 @@
 use super::{BatchError, Compression, xerial};
 use bytes::Bytes;
 use std::io::Read;
+use twox_hash::XxHash32;
 use zstd::zstd_safe;
 
 /// The compression ratio assumed initially for a block that does not declare its decompressed size.
@@ -21,6 +22,8 @@ const GROWTH_FACTOR: usize = 2;
 /// The magic number of the LZ4 frame format. The legacy format is not supported: Kafka never used
 /// it, and its blocks are 8 MiB.
 const LZ4_FRAME_MAGIC: [u8; 4] = 0x184D_2204_u32.to_le_bytes();
+/// The LZ4 block sizes below the largest, each with its code in a frame header.
+const LZ4_BLOCK_SIZES: [(u8, usize); 3] = [(4, 64 << 10), (5, 256 << 10), (6, 1 << 20)];
 /// The return value for `ZSTD_error_dstSize_tooSmall`. `zstd_errors.h` guarantees that the number
 /// is stable.
 const ZSTD_BUFFER_TOO_SMALL: usize = 0_usize.wrapping_sub(70);
@@ -96,17 +99,51 @@ fn snappy(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, DecompressionFailur
     Ok(output)
 }
 
-/// Decompresses one LZ4 frame.
-fn lz4(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, DecompressionFailure> {
-    if !block.starts_with(&LZ4_FRAME_MAGIC) {
+/// Decompresses one LZ4 frame. The decoder clears a whole block of the size that the frame
+/// declares, which is 4 MiB for some clients. Smaller sizes that may suffice are tried first.
+fn lz4(frame: &[u8], bytes_max: usize) -> Result<Vec<u8>, DecompressionFailure> {
+    if !frame.starts_with(&LZ4_FRAME_MAGIC) {
         return Err(DecompressionFailure::Corrupt("does not begin with a frame".to_owned()));
     }
-    let mut decoder = lz4_flex::frame::FrameDecoder::new(block);
-    let output = read_all(&mut decoder, estimated_size(block), bytes_max)?;
-    match decoder.get_ref().len() {
+    for (code, _) in LZ4_BLOCK_SIZES.iter().filter(|(_, bytes)| *bytes >= estimated_size(frame)) {
+        let Some((header, blocks)) = with_smaller_blocks(frame, *code) else { break };
+        match lz4_frame(&header, blocks, bytes_max) {
+            // A block may be larger. Only the frame's own header decides that it is corrupt.
+            Err(DecompressionFailure::Corrupt(_)) => {}
+            decided => return decided,
+        }
+    }
+    lz4_frame(&[], frame, bytes_max)
+}
+
+/// Decompresses the frame that consists of `start` and `rest`.
+fn lz4_frame(start: &[u8], rest: &[u8], bytes_max: usize) -> Result<Vec<u8>, DecompressionFailure> {
+    let mut decoder = lz4_flex::frame::FrameDecoder::new(start.chain(rest));
+    let output = read_all(&mut decoder, estimated_size(rest), bytes_max)?;
+    match decoder.get_ref().get_ref().1.len() {
         0 => Ok(output),
         trailing => Err(DecompressionFailure::Corrupt(format!("{trailing} bytes after its frame"))),
     }
+}
+
+/// Returns the frame's header with the block size `code`, and the rest of the frame, if the frame
+/// declares larger blocks. See "Frame Descriptor" in the LZ4 frame format.
+fn with_smaller_blocks(frame: &[u8], code: u8) -> Option<(Vec<u8>, &[u8])> {
+    const HAS_CONTENT_SIZE: u8 = 0b1000;
+    const BLOCK_SIZE_BITS: u8 = 0b0111_0000;
+    let (&[flags, sizes], rest) = frame.get(LZ4_FRAME_MAGIC.len()..)?.split_first_chunk()?;
+    let (content_size, rest) =
+        rest.split_at_checked(if flags & HAS_CONTENT_SIZE == 0 { 0 } else { size_of::<u64>() })?;
+    let (checksum, blocks) = rest.split_first()?;
+    if sizes & BLOCK_SIZE_BITS <= code << 4 {
+        return None;
+    }
+    let [old, new] = [sizes, (sizes & !BLOCK_SIZE_BITS) | (code << 4)]
+        .map(|sizes| [&[flags, sizes], content_size].concat());
+    let checksum_of = |descriptor| XxHash32::oneshot(0, descriptor).to_le_bytes()[1];
+    // A wrong checksum stays wrong.
+    let checksum = checksum ^ checksum_of(&old) ^ checksum_of(&new);
+    Some(([&LZ4_FRAME_MAGIC[..], &new, &[checksum]].concat(), blocks))
 }
 
 /// Decompresses one or more zstd frames. If the buffer is too small, for example because the first
@@ -175,4 +212,58 @@ fn read_all(
 
 fn estimated_size(block: &[u8]) -> usize {
     block.len().saturating_mul(INITIAL_RATIO).max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
+    use proptest::prelude::*;
+    use std::io::Write;
+
+    fn frame(content: &[u8], [has_size, is_linked, has_checksums]: [bool; 3]) -> Vec<u8> {
+        let info = FrameInfo::new()
+            .block_size(BlockSize::Max4MB)
+            .block_mode(if is_linked { BlockMode::Linked } else { BlockMode::Independent })
+            .content_size(has_size.then(|| u64::try_from(content.len()).unwrap()))
+            .block_checksums(has_checksums)
+            .content_checksum(has_checksums);
+        let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
+        encoder.write_all(content).unwrap();
+        encoder.finish().unwrap()
+    }
+
+    #[test]
+    fn an_lz4_frame_decodes_with_the_smallest_block_size_that_holds_it() {
+        for (bytes, fits) in [(500, true), (64 << 10, true), ((64 << 10) + 1, false)] {
+            for has_size in [false, true] {
+                let content = vec![7; bytes];
+                let frame = frame(&content, [has_size, false, true]);
+                let (header, blocks) = with_smaller_blocks(&frame, 4).unwrap();
+                assert_eq!(lz4_frame(&header, blocks, 1 << 20).is_ok(), fits);
+                assert!(lz4(&frame, 1 << 20).ok() == Some(content));
+            }
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        /// Replicas of different releases must agree on which batches are valid.
+        #[test]
+        fn smaller_lz4_blocks_change_no_result(
+            bytes in prop_oneof![1_usize..2000, 60_000_usize..300_000],
+            options: [bool; 3],
+            flip in prop::option::of((0_usize..40, 0_u8..8)),
+            cut in prop_oneof![Just(0_usize), 1_usize..12],
+        ) {
+            let mut frame = frame(&vec![7; bytes], options);
+            if let Some((position, bit)) = flip.filter(|(position, _)| *position < frame.len()) {
+                frame[position] ^= 1 << bit;
+            }
+            frame.truncate(frame.len() - cut);
+            prop_assume!(frame.starts_with(&LZ4_FRAME_MAGIC));
+            prop_assert!(lz4(&frame, 200_000).ok() == lz4_frame(&[], &frame, 200_000).ok());
+        }
+    }
 }
