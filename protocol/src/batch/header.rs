@@ -25,7 +25,7 @@ pub(super) const MAGIC: i8 = 2;
 const LENGTH_END: usize = 12;
 const MAGIC_POSITION: usize = 16;
 /// The position at which the checksummed bytes begin.
-const CRC_END: usize = 21;
+pub(super) const CRC_END: usize = 21;
 
 const LAST_DELTA_POSITION: usize = 23;
 const PRODUCER_POSITION: usize = 43;

@@ -9,6 +9,7 @@
 //!     └── Compression ── the codec: bounded decompression in `inflate`, compression in `deflate`,
 //!                        Snappy framing in `xerial`
 //!   BatchBuilder ── builds a batch from records in a single buffer
+//!   checksum ── the checksum of a frame, derived from that of its batch
 //!   marker ── the control batches that end a transaction
 //!   varint ── the zigzag-encoded integers of a record
 //! ```
@@ -25,6 +26,7 @@
 //!   rewriting only 16 bytes.
 
 mod build;
+mod checksum;
 mod compression;
 mod deflate;
 mod encoded;
@@ -39,6 +41,8 @@ mod varint;
 mod xerial;
 
 pub use build::BatchBuilder;
+#[doc(hidden)]
+pub use checksum::append_checksum;
 pub use compression::{Compression, UnknownCompression};
 pub use encoded::EncodedRecord;
 pub use error::BatchError;
