@@ -12,6 +12,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 const LENGTH_BYTES: usize = 4;
 /// The initial read size for an incomplete request.
 const READ_STEP_BYTES: usize = 64 << 10;
+/// Beyond that, the buffer grows to this many times the bytes that have arrived, by at most
+/// `TRUSTED_BYTES_MAX`, so that a usual request is moved only once. A larger one doubles.
+const TRUSTED_FACTOR: usize = 32;
+const TRUSTED_BYTES_MAX: usize = 2 << 20;
 /// Requests up to this size are copied out of the buffer, so that records retained by the log do
 /// not keep the whole buffer alive.
 const COPY_BYTES_MAX: usize = 16 << 10;
@@ -68,7 +72,7 @@ impl<R: AsyncRead + Unpin> RequestFrameReader<R> {
             }
             let missing =
                 length.map_or(LENGTH_BYTES, |length| LENGTH_BYTES + length) - self.buffer.len();
-            let step = missing.clamp(LENGTH_BYTES, READ_STEP_BYTES.max(self.buffer.len()));
+            let step = read_step(self.buffer.len(), missing);
             let timeout = if self.buffer.is_empty() { IDLE_TIMEOUT } else { READ_TIMEOUT };
             let deadline = self.last_read_at + timeout;
             let needed = self.buffer.len() + step;
@@ -126,6 +130,16 @@ impl<R: AsyncRead + Unpin> RequestFrameReader<R> {
     }
 }
 
+/// Returns the space to reserve for the next read of a request.
+fn read_step(arrived: usize, missing: usize) -> usize {
+    let trusted = if arrived < READ_STEP_BYTES {
+        READ_STEP_BYTES - arrived
+    } else {
+        (arrived * TRUSTED_FACTOR).min(TRUSTED_BYTES_MAX).max(arrived)
+    };
+    missing.min(trusted).max(LENGTH_BYTES)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -138,6 +152,20 @@ mod tests {
         let limiter = Arc::new(DecompressionLimiter::new(1, Duration::ZERO));
         let budget = Budget::new(vec![MemoryPool::new(2 * FRAME_BYTES_MAX, "a test")], limiter);
         RequestFrameReader::new(std::io::Cursor::new(bytes), budget, FRAME_BYTES_MAX)
+    }
+
+    #[test]
+    fn memory_is_reserved_in_proportion_to_the_bytes_that_have_arrived() {
+        for (arrived, missing, expected) in [
+            (0, 4, 4),
+            (4, 100, 100),
+            (4, 64 << 20, READ_STEP_BYTES - 4),
+            (READ_STEP_BYTES, 1 << 20, 1 << 20),
+            (READ_STEP_BYTES, 64 << 20, 2 << 20),
+            (8 << 20, 56 << 20, 8 << 20),
+        ] {
+            assert_eq!(read_step(arrived, missing), expected, "{arrived} {missing}");
+        }
     }
 
     #[tokio::test]
