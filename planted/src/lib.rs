@@ -159,6 +159,7 @@ bugs! {
     SpreadNotRestored   = "spread-not-restored"   "replicas that a repair has put in one rack stay there";
     HealedFromOtherHistory = "healed-from-other-history" "a damaged entry is replaced with whatever another replica has at its index";
     VotesBelowFloor     = "votes-below-floor"     "a replica that has lost the end of its log votes as if it never had those entries";
+    WriteCountsAsSynced = "write-counts-as-synced" "a write counts as covered by the sync that it overlaps";
 }
 
 impl Bug {

@@ -413,7 +413,8 @@ async fn open_store(config: NodeConfig) -> io::Result<Store> {
         least: config.disk_full_bytes,
         reserve: config.disk_reserve_bytes,
     };
-    let opened = blocking(move || Store::open_within(options, space, budgets.store)).await;
+    let cores = server_core::tasks::cores();
+    let opened = blocking(move || Store::open_within(options, space, budgets.store, cores)).await;
     opened.map_err(io::Error::other)?.map_err(|error| {
         fault::with_message(&error, format!("data {}: {error}", config.data.display()))
     })
@@ -498,6 +499,7 @@ fn http_limits(config: &Config, budgets: &MemoryBudgets) -> Limits {
         bodies_bytes_per_address_max,
         // A parsed document takes up to sixteen times its size.
         document_bytes_max: most.document_bytes_max.min(bodies_bytes_per_address_max / 16),
+        inflations_max: most.inflations_max.max(server_core::tasks::cores() / 2),
         answers_bytes_max: most.answers_bytes_max.min(budgets.outgoing),
         ..most
     }

@@ -12,6 +12,7 @@
 use raft::{GroupId, NodeId};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,13 +20,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use storage::disk::FaultyDisk;
-use storage::{CommitCycles, EngineKind, SpaceOptions, Store, StoreOptions};
+use storage::{CommitCycles, CommitStep, EngineKind, SpaceOptions, Store, StoreOptions};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// The maximum duration of a commit cycle on a healthy disk, in milliseconds.
+/// The maximum duration of a step of a commit on a healthy disk, in milliseconds.
 pub const CYCLE_MS_MAX: u64 = 6;
 
 /// How a process ends.
@@ -70,9 +71,9 @@ pub struct Machine {
     pub engine: EngineKind,
     /// The current process's view of the disk that holds the segments.
     pub disk: FaultyDisk,
-    /// The longest commit cycle, in milliseconds.
+    /// The longest step of a commit, in milliseconds.
     pub cycle_ms_max: Arc<AtomicU64>,
-    /// The time before which no commit cycle finishes.
+    /// The time before which no commit advances.
     stalled_until: watch::Sender<Instant>,
     seed: u64,
     starts: u64,
@@ -94,7 +95,7 @@ impl Machine {
         }
     }
 
-    /// Lets no commit cycle finish for `time` from now, also after a restart. This replaces an
+    /// Lets no commit advance for `time` from now, also after a restart. This replaces an
     /// earlier stall.
     pub fn stall_disk(&self, time: Duration) {
         self.stalled_until.send_replace(Instant::now() + time);
@@ -231,8 +232,8 @@ impl Machine {
     }
 }
 
-/// The task that runs a store's commit cycles. Each cycle takes simulated time, during which
-/// further writes arrive.
+/// The task that runs a store's commit tasks. Each has two steps, its I/O and its end, and each
+/// step may take simulated time. Concurrent writes and syncs therefore run in any order.
 struct CommitCycleTask {
     cycles: CommitCycles,
     work: Arc<Notify>,
@@ -244,24 +245,33 @@ struct CommitCycleTask {
 
 impl CommitCycleTask {
     async fn run(mut self) {
-        let mut due = None;
+        // The steps by their time, and by a random number among those of the same time.
+        let mut steps: BTreeSet<(Instant, u32, CommitStep)> = BTreeSet::new();
         loop {
-            let timer = async {
-                match due {
-                    Some(due) => sleep_until(Instant::from_std(due)).await,
-                    None => std::future::pending().await,
-                }
-            };
+            for step in self.cycles.start() {
+                steps.insert((Instant::now() + self.step_time(), self.rng.random(), step));
+            }
+            let next = steps.first().map(|(due, ..)| *due);
+            if next.is_some_and(|due| due <= Instant::now() || self.killed.is_cancelled()) {
+                self.killed.run_until_cancelled(end_of_stall(&mut self.stalled_until)).await;
+                self.cycles.run_step(steps.pop_first().expect("a step is due").2);
+                continue;
+            }
+            let due =
+                next.into_iter().chain(self.cycles.next_deadline().map(Instant::from_std)).min();
             tokio::select! {
                 biased;
                 () = self.work.notified() => {}
-                () = timer => {}
+                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
+                () = self.killed.cancelled(), if next.is_some() => {}
             }
-            let duration_ms = self.rng.random_range(0..=self.cycle_ms_max.load(Ordering::Relaxed));
-            self.killed.run_until_cancelled(sleep(Duration::from_millis(duration_ms))).await;
-            self.killed.run_until_cancelled(end_of_stall(&mut self.stalled_until)).await;
-            due = self.cycles.run();
         }
+    }
+
+    /// A write and its sync have four steps, of which one takes time on average.
+    fn step_time(&mut self) -> Duration {
+        let millis = self.rng.random_range(0..=self.cycle_ms_max.load(Ordering::Relaxed));
+        Duration::from_millis(if self.rng.random_ratio(1, 4) { millis } else { 0 })
     }
 }
 

@@ -40,7 +40,10 @@ const EVICTED_AND_LOST: Symptoms = &[
 
 /// Each row lists bugs, and the sets of symptoms that they cause.
 const TABLE: &[(&str, &[Symptoms])] = &[
-    ("ack-before-fsync ack-on-leader-alone ack-truncated ack-whole-window", &[LOST]),
+    (
+        "ack-before-fsync write-counts-as-synced ack-on-leader-alone ack-truncated ack-whole-window",
+        &[LOST],
+    ),
     ("ignore-fsync-error journal-ignored journal-reused-early journal-old-lap", &[LOST, STUCK]),
     ("vote-not-stored newcomer-founds", &[LOST, DIVERGED, STUCK, &["two leaders in term"]]),
     ("truncate-nothing follower-differs serve-uncommitted", &[DIVERGED]),

@@ -11,7 +11,7 @@ use std::time::Duration;
 pub struct Counters {
     /// The number of barriers requested from the engine.
     pub barriers: u64,
-    /// The number of commit cycles that executed at least one operation.
+    /// The number of tasks that executed operations.
     pub group_commits: u64,
     /// The number of entries written.
     pub entries: u64,
@@ -25,9 +25,9 @@ pub struct Counters {
     pub flushes: DurationCounts,
     /// The duration of the longest barrier or state flush, in nanoseconds.
     pub barrier_ns_max: u64,
-    /// The current number of operations waiting for the commit thread.
+    /// The current number of operations waiting for a commit task.
     pub queue_depth: u64,
-    /// The current number of payload bytes waiting for the commit thread.
+    /// The current number of payload bytes of incomplete operations.
     pub queue_bytes: u64,
     /// The current number of payload bytes in the tail caches.
     pub cache_bytes: u64,
@@ -37,7 +37,7 @@ pub struct Counters {
     pub faults: [u64; Fault::ALL.len()],
 }
 
-/// The atomic counters that the commit thread updates.
+/// The atomic counters that commit tasks update.
 #[derive(Default)]
 pub(crate) struct Totals {
     barriers: AtomicU64,

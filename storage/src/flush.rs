@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A per-log policy for when the commit thread completes an append. Votes are always made durable
+/// A per-log policy for when an append completes. Votes are always made durable
 /// before they complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum FlushPolicy {

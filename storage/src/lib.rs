@@ -2,9 +2,9 @@
 //! layer. It is synchronous and does not depend on openraft, tokio or HTTP.
 //!
 //! ```text
-//!   Store ── one per node: opens everything, owns the commit thread
+//!   Store ── one per node: opens everything, owns the commit threads
 //!     ├── Log ── one per Raft group: positions, offsets, tail cache, segment catalogue
-//!     ├── commit ── one thread: drain → write → one barrier → votes → every callback
+//!     ├── commit ── a pool of threads: write → barrier → votes → callbacks, in order per log
 //!     ├── engine ── stores the frames: `segment` (files) or `sled`
 //!     ├── State ── sled and a second copy: votes, purge points, checkpoints, catalogue, identity
 //!     ├── finding ── damage in the files that all logs share
@@ -64,6 +64,8 @@ mod tables;
 mod waiting;
 
 pub use clock::Clock;
+#[doc(hidden)]
+pub use commit::CommitStep;
 pub use counters::Counters;
 pub use durations::{DURATION_BOUNDS_US, DurationCounts, Durations};
 #[doc(hidden)]

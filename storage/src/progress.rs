@@ -1,16 +1,22 @@
 //! Evidence that the disk still completes its work. It has no clock: the caller compares samples.
 
 use crate::disk::Disk;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The file that [`probe`] overwrites. Its contents are never read.
 const PROBE_FILE: &str = "probe";
 
-/// A sample of the commit thread's progress.
+/// A sample of the progress of the oldest commit task. The progress of any task would not do,
+/// because writes to the page cache continue while a sync hangs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CommitProgress {
+    /// The number of the task, or of the next one if none is running.
+    task: u64,
     steps: u64,
     has_work: bool,
 }
@@ -22,31 +28,57 @@ impl CommitProgress {
     }
 }
 
-/// Counts the steps of commit cycles. A whole cycle is too coarse, because one that creates
-/// thousands of segments takes seconds on a working disk.
+/// The running tasks of a store.
 #[derive(Default)]
-pub(crate) struct CommitSteps {
-    steps: AtomicU64,
-    is_in_cycle: AtomicBool,
+pub(crate) struct CommitSteps(Arc<Mutex<RunningTasks>>);
+
+#[derive(Default)]
+struct RunningTasks {
+    steps: BTreeMap<u64, Arc<AtomicU64>>,
+    next_number: u64,
+}
+
+/// Counts the steps of one task until it is dropped. A whole task is too coarse, because one that
+/// removes thousands of segments takes seconds on a working disk.
+pub(crate) struct TaskSteps {
+    tasks: Arc<Mutex<RunningTasks>>,
+    number: u64,
+    steps: Arc<AtomicU64>,
 }
 
 impl CommitSteps {
-    pub(crate) fn begin_cycle(&self) {
-        self.is_in_cycle.store(true, Ordering::Relaxed);
-    }
-
-    pub(crate) fn advance(&self) {
-        self.steps.fetch_add(1, Ordering::Relaxed);
-    }
-
-    pub(crate) fn end_cycle(&self) {
-        self.advance();
-        self.is_in_cycle.store(false, Ordering::Relaxed);
+    /// Begins a task. It shows in the samples only if operations may wait for it.
+    pub(crate) fn begin(&self, is_awaited: bool) -> TaskSteps {
+        let steps = Arc::default();
+        let mut tasks = self.0.lock();
+        let number = tasks.next_number;
+        tasks.next_number += 1;
+        if is_awaited {
+            tasks.steps.insert(number, Arc::clone(&steps));
+        }
+        TaskSteps { tasks: Arc::clone(&self.0), number, steps }
     }
 
     pub(crate) fn sample(&self, has_queued: bool) -> CommitProgress {
-        let has_work = has_queued || self.is_in_cycle.load(Ordering::Relaxed);
-        CommitProgress { steps: self.steps.load(Ordering::Relaxed), has_work }
+        let tasks = self.0.lock();
+        match tasks.steps.first_key_value() {
+            Some((&task, steps)) => {
+                CommitProgress { task, steps: steps.load(Ordering::Relaxed), has_work: true }
+            }
+            None => CommitProgress { task: tasks.next_number, steps: 0, has_work: has_queued },
+        }
+    }
+}
+
+impl TaskSteps {
+    pub(crate) fn advance(&self) {
+        self.steps.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+impl Drop for TaskSteps {
+    fn drop(&mut self) {
+        self.tasks.lock().steps.remove(&self.number);
     }
 }
 

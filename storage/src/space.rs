@@ -19,12 +19,14 @@ mod disk;
 
 pub(crate) use disk::ReservedDisk;
 
+use crate::Fault;
 use crate::disk::{Disk, FileSystemSize};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The default reserve is 1/`RESERVE_DIVISOR` of the disk, clamped between this minimum and
 /// `RESERVE_MAX`.
@@ -134,6 +136,9 @@ pub(crate) struct DiskSpaceMonitor {
     dir: PathBuf,
     limits: Limits,
     estimate: Mutex<DiskSpaceEstimate>,
+    /// Held until the space of a released reserve is free.
+    releasing: Mutex<()>,
+    releases: AtomicU64,
 }
 
 #[derive(Default)]
@@ -149,7 +154,14 @@ impl DiskSpaceMonitor {
     pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, options: SpaceOptions) -> io::Result<Self> {
         disk.create_dir(dir)?;
         let limits = Limits::resolve(options, disk.room(dir)?.total);
-        let monitor = Self { disk, dir: dir.to_path_buf(), limits, estimate: Mutex::default() };
+        let monitor = Self {
+            disk,
+            dir: dir.to_path_buf(),
+            limits,
+            estimate: Mutex::default(),
+            releasing: Mutex::default(),
+            releases: AtomicU64::new(0),
+        };
         if let Ok(file) = monitor.disk.open(&monitor.reserve_path()) {
             monitor.lock().space.reserve = file.allocated()?;
         }
@@ -209,8 +221,19 @@ impl DiskSpaceMonitor {
         Ok(measured)
     }
 
+    /// Runs `operation`. If it fails for lack of space, retries it once after the reserve has been
+    /// released, by this thread or by another one whose operation failed at the same time.
+    fn with_reserve<T>(&self, mut operation: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        let releases = self.releases.load(Ordering::Acquire);
+        let outcome = operation();
+        let may_retry = outcome.as_ref().is_err_and(|error| Fault::of(error) == Fault::NoSpace)
+            && (self.release_reserve() || self.releases.load(Ordering::Acquire) != releases);
+        if may_retry { operation() } else { outcome }
+    }
+
     /// Releases the reserve to the file system, and returns whether any space was freed.
-    pub(crate) fn release_reserve(&self) -> bool {
+    fn release_reserve(&self) -> bool {
+        let _releasing = self.releasing.lock();
         if std::mem::take(&mut self.lock().space.reserve) == 0 {
             return false;
         }
@@ -218,6 +241,7 @@ impl DiskSpaceMonitor {
             self.disk.remove(&self.reserve_path()).and_then(|()| self.disk.sync_dir(&self.dir));
         match removed {
             Ok(()) => {
+                self.releases.fetch_add(1, Ordering::Release);
                 tracing::warn!(dir = %self.dir.display(), "the disk is full: its reserve has been released");
                 true
             }
@@ -345,6 +369,25 @@ mod tests {
         );
         disk.limit_space(Some(28 * MIB));
         assert_eq!(monitor.refresh().unwrap().reserve, 8 * MIB);
+    }
+
+    #[test]
+    fn one_release_of_the_reserve_saves_all_operations_that_failed_together() {
+        let monitor = open_monitor(&FaultyDisk::new(1));
+        assert_eq!(monitor.refresh().unwrap().reserve, 8 * MIB);
+        let full = || io::Result::<()>::Err(io::ErrorKind::StorageFull.into());
+        let mut attempts = 0;
+        let outcome = monitor.with_reserve(|| {
+            attempts += 1;
+            // Another operation fails during the first attempt, and releases the reserve.
+            if attempts == 1 { monitor.with_reserve(full) } else { Ok(()) }
+        });
+        assert_eq!((outcome.is_ok(), attempts), (true, 2));
+        let outcome = monitor.with_reserve(|| {
+            attempts += 1;
+            full()
+        });
+        assert_eq!((outcome.is_ok(), attempts), (false, 3));
     }
 
     #[test]

@@ -1,16 +1,16 @@
-//! All logs of a node, and the thread that commits them.
+//! All logs of a node, and the threads that commit them.
 
-use crate::commit::{CommitThread, ManualCommitDriver};
+use crate::commit::{CommitStep, CommitThreads, ManualCommitDriver};
 use crate::counters::Counters;
 use crate::directory::Directory;
 use crate::disk::Disk;
-use crate::engine::segment::{HelperThreadMode, SegmentEngine, discard_leftovers};
+use crate::engine::segment::{HelperThreadMode, JournalLimits, SegmentEngine, discard_leftovers};
 use crate::engine::sled::SledEngine;
 use crate::engine::{Engine, OnCorruption};
 use crate::finding::{Finding, LastStop, Restart, lost_state};
 use crate::log::{
-    AnyLog, LogCore, OpKind, RunPending, SharedLogResources, UnopenedLog, interrupted_removals,
-    listed_segment, remove_group,
+    AnyLog, LogCore, OpKind, Queue, RunPending, SharedLogResources, UnopenedLog,
+    concurrent_tasks_max, interrupted_removals, listed_segment, remove_group,
 };
 use crate::memory::StoreMemory;
 use crate::progress::{CommitProgress, probe};
@@ -28,6 +28,7 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::thread::available_parallelism;
 use std::time::Instant;
 
 /// The key of the row in [`Table::Node`] that records the engine kind.
@@ -75,7 +76,7 @@ pub struct StoreOptions {
 }
 
 /// A handle to all logs of a node. Clones refer to the same store. When the last handle is dropped,
-/// the queued operations are executed and the commit thread exits. Only [`Store::close`] records a
+/// the queued operations are executed and the commit threads exit. Only [`Store::close`] records a
 /// clean shutdown.
 #[derive(Clone)]
 pub struct Store {
@@ -109,22 +110,41 @@ enum Purpose {
     Salvage,
 }
 
-/// The driver of the commit cycles: a dedicated thread or the caller.
+/// The driver of the commit tasks: a pool of threads or the caller.
 enum CommitDriver {
-    Thread(CommitThread),
+    Threads(Arc<CommitThreads>),
     Manual(Arc<ManualCommitDriver>),
 }
 
-/// A handle for running the commit cycles of a store that was opened without a commit thread.
+/// A handle for running the commit tasks of a store that was opened without commit threads.
 pub struct CommitCycles {
     driver: Arc<ManualCommitDriver>,
 }
 
 impl CommitCycles {
-    /// Runs one cycle if there is work. Returns when the next cycle is due even if no further
-    /// operation arrives.
+    /// Runs all work that is due. Returns when more is due even if no further operation arrives.
     pub fn run(&self) -> Option<Instant> {
-        self.driver.run()
+        self.driver.run_pending();
+        self.next_deadline()
+    }
+
+    /// Starts every task that may run now, and returns the steps that are new since the last call.
+    /// The caller runs them in any order.
+    #[doc(hidden)]
+    pub fn start(&self) -> Vec<CommitStep> {
+        self.driver.start()
+    }
+
+    /// Runs a step of [`CommitCycles::start`].
+    #[doc(hidden)]
+    pub fn run_step(&self, step: CommitStep) {
+        self.driver.run_step(step);
+    }
+
+    /// Returns when a task is due even if no further operation arrives.
+    #[doc(hidden)]
+    pub fn next_deadline(&self) -> Option<Instant> {
+        self.driver.next_deadline()
     }
 }
 
@@ -150,7 +170,7 @@ impl PinnedLog {
             return Err(io::Error::other(format!("log of group {group} was removed")));
         }
         // A log that damage has failed is repaired from its files, as after a restart.
-        open.take_if(|core| core.failure().is_some() && core.fault() == Some(Fault::Damaged));
+        close_failed(&mut open, |fault| fault == Fault::Damaged);
         let Some(core) = open.clone() else {
             return work(AnyLog::Unopened(UnopenedLog { shared: &inner.shared, group: *group }));
         };
@@ -159,9 +179,17 @@ impl PinnedLog {
     }
 }
 
+/// Empties the slot of a log that has failed with a matching fault.
+fn close_failed(slot: &mut Option<Arc<LogCore>>, matches: impl Fn(Fault) -> bool) {
+    let failed = slot.take_if(|core| core.failure().is_some() && core.fault().is_some_and(matches));
+    if let Some(failed) = failed {
+        failed.await_tasks();
+    }
+}
+
 impl Store {
-    /// Opens the store without a disk reserve, and starts its commit thread. Locks the directory,
-    /// so that only one process uses it at a time.
+    /// Opens the store without a disk reserve, and starts its commit threads. Locks the
+    /// directory, so that only one process uses it at a time.
     pub fn open(options: StoreOptions) -> io::Result<Self> {
         Self::start_tool(options, Purpose::Tool)
     }
@@ -182,7 +210,7 @@ impl Store {
 
     fn start_tool(options: StoreOptions, purpose: Purpose) -> io::Result<Self> {
         let space = SpaceOptions { reserve: Some(0), ..SpaceOptions::default() };
-        let store = Self::start(options, space, StoreMemory::MAX, purpose)?;
+        let store = Self::start(options, space, StoreMemory::MAX, machine_cores(), purpose)?;
         if store.findings().iter().any(|finding| finding.may_hide_loss) {
             store.expect_committed_entries()?;
         }
@@ -215,37 +243,39 @@ impl Store {
     }
 
     /// Opens the store with the given free space thresholds and reserve, locks its directory and
-    /// starts its commit thread. A state store that is mostly empty is rewritten first.
+    /// starts its commit threads. A state store that is mostly empty is rewritten first.
     pub fn open_with(options: StoreOptions, space: SpaceOptions) -> io::Result<Self> {
-        Self::open_within(options, space, StoreMemory::MAX)
+        Self::open_within(options, space, StoreMemory::MAX, machine_cores())
     }
 
-    /// Opens the store as [`Store::open_with`] does, with the given memory limits.
+    /// Opens the store as [`Store::open_with`] does, within the given memory and cores.
     #[doc(hidden)]
     pub fn open_within(
         options: StoreOptions,
         space: SpaceOptions,
         memory: StoreMemory,
+        cores: usize,
     ) -> io::Result<Self> {
-        Self::start(options, space, memory, Purpose::Node)
+        Self::start(options, space, memory, cores, Purpose::Node)
     }
 
     fn start(
         options: StoreOptions,
         space: SpaceOptions,
         memory: StoreMemory,
+        cores: usize,
         purpose: Purpose,
     ) -> io::Result<Self> {
-        let (shared, found) = open_shared(options.clone(), space, memory, purpose)?;
-        let driver = CommitDriver::Thread(CommitThread::start(Arc::clone(&shared))?);
+        let (shared, found) = open_shared(options.clone(), space, memory, cores, purpose)?;
+        let driver = CommitDriver::Threads(CommitThreads::start(Arc::clone(&shared))?);
         Ok(Self {
             inner: Arc::new(Inner { shared, driver, options, logs: Mutex::default(), found }),
         })
     }
 
     /// Opens the store for a simulation. The store starts no threads other than sled's, and the
-    /// caller runs the commit cycles using `clock`. `on_work` is called whenever an operation is
-    /// queued. A caller that must wait for a cycle runs that cycle itself.
+    /// caller runs the commit tasks using `clock`. `on_work` is called whenever an operation is
+    /// queued. A caller that must wait for a task runs all that are due.
     pub fn open_stepped(
         options: StoreOptions,
         space: SpaceOptions,
@@ -253,7 +283,7 @@ impl Store {
         on_work: impl Fn() + Send + Sync + 'static,
     ) -> io::Result<(Self, CommitCycles)> {
         let (shared, found) =
-            open_shared(options.clone(), space, StoreMemory::MAX, Purpose::Simulation)?;
+            open_shared(options.clone(), space, StoreMemory::MAX, 1, Purpose::Simulation)?;
         let manual = Arc::new(ManualCommitDriver::new(&shared, clock));
         shared.queue.set_notifier(Box::new(on_work));
         shared.manual_driver.get_or_init(|| Arc::<ManualCommitDriver>::downgrade(&manual));
@@ -286,10 +316,7 @@ impl Store {
         self.inner.shared.check()?;
         let slot = Arc::clone(self.inner.lock().entry(group).or_default());
         let mut open = slot.0.lock();
-        let failed_transiently = |core: &mut Arc<LogCore>| {
-            core.failure().is_some() && core.fault().is_some_and(Fault::is_transient)
-        };
-        drop(open.take_if(failed_transiently));
+        close_failed(&mut open, Fault::is_transient);
         let core = match &*open {
             Some(core) => Arc::clone(core),
             None => Arc::clone(open.insert(LogCore::open(
@@ -366,7 +393,7 @@ impl Store {
         &self.inner.options.dir
     }
 
-    /// Samples the progress of the commit thread, without waiting for it.
+    /// Samples the progress of the commit tasks, without waiting for them.
     #[doc(hidden)]
     pub fn commit_progress(&self) -> CommitProgress {
         let shared = &self.inner.shared;
@@ -381,15 +408,14 @@ impl Store {
 
     /// Writes and syncs a small file, so that a stall shows even while all logs are idle.
     ///
-    /// A simulated disk stalls by delaying commit cycles. A stepped store therefore requests a
-    /// cycle instead, and [`Store::commit_progress`] shows whether it runs.
+    /// A simulated disk stalls by delaying commit tasks. A stepped store therefore adds a
+    /// task instead, and [`Store::commit_progress`] shows whether it runs.
     #[doc(hidden)]
     pub fn probe_disk(&self) -> io::Result<()> {
         match &self.inner.driver {
-            CommitDriver::Thread(_) => probe(&*self.inner.options.disk, self.dir()),
-            CommitDriver::Manual(_) => {
-                self.inner.shared.steps.begin_cycle();
-                self.inner.shared.queue.notify();
+            CommitDriver::Threads(_) => probe(&*self.inner.options.disk, self.dir()),
+            CommitDriver::Manual(manual) => {
+                manual.probe();
                 Ok(())
             }
         }
@@ -405,7 +431,7 @@ impl Store {
         self.inner.shared.memory()
     }
 
-    /// Returns the category and message of the error that stopped the commit thread, if any. The
+    /// Returns the category and message of the error that stopped the commit threads, if any. The
     /// node cannot continue after such an error.
     pub fn failure(&self) -> Option<(Fault, String)> {
         self.inner.shared.failure().cloned()
@@ -434,7 +460,7 @@ impl Store {
         Ok(space)
     }
 
-    /// Flushes all logs, records a clean shutdown and stops the commit thread. Later writes to the
+    /// Flushes all logs, records a clean shutdown and stops the commit threads. Later writes to the
     /// logs fail. The directory is unlocked once all handles are dropped.
     pub fn close(&self) -> io::Result<()> {
         let slots: Vec<Arc<OpenLogSlot>> = self.inner.lock().values().cloned().collect();
@@ -481,7 +507,7 @@ impl Inner {
     fn shut_down(&self) {
         self.shared.queue.close();
         match &self.driver {
-            CommitDriver::Thread(thread) => thread.join(),
+            CommitDriver::Threads(threads) => threads.join(),
             CommitDriver::Manual(manual) => manual.run_pending(),
         }
     }
@@ -493,12 +519,17 @@ impl Drop for Inner {
     }
 }
 
+fn machine_cores() -> usize {
+    available_parallelism().map_or(1, usize::from)
+}
+
 /// Opens the resources that all logs share, and finishes the removals that an earlier process left
 /// incomplete.
 fn open_shared(
     options: StoreOptions,
     space: SpaceOptions,
     memory: StoreMemory,
+    cores: usize,
     purpose: Purpose,
 ) -> io::Result<(Arc<SharedLogResources<LogCore>>, Found)> {
     let directory = Directory::lock(&options.dir)?;
@@ -526,12 +557,16 @@ fn open_shared(
     let accepts_loss = matches!(purpose, Purpose::AcceptLoss | Purpose::Salvage);
     let restart = Restart { last_stop: found.last_stop, accepts_loss };
     let mut next_stop = LastStop::Crash;
+    let tasks_max = concurrent_tasks_max(cores);
     let (engine, finding): (Arc<dyn Engine>, _) = match options.engine {
         EngineKind::Segment => {
             let disk = Arc::new(ReservedDisk::new(options.disk, Arc::clone(&space)));
             let is_stepped = purpose == Purpose::Simulation;
-            let helpers =
-                if is_stepped { HelperThreadMode::None } else { HelperThreadMode::Threads };
+            let helpers = if is_stepped {
+                HelperThreadMode::None
+            } else {
+                HelperThreadMode::Threads { syncs_max: tasks_max }
+            };
             let bytes = options.segment_bytes;
             let listed = |segment| listed_segment(&state, segment);
             let (engine, finding) = SegmentEngine::open_with(
@@ -573,7 +608,7 @@ fn open_shared(
         space,
         options.segment_bytes,
         options.tail_cache_bytes,
-        memory.write_queue,
+        Queue::new(memory.write_queue, tasks_max, JournalLimits::new(options.segment_bytes)),
     );
     Ok((Arc::new(shared), found))
 }

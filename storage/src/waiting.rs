@@ -1,6 +1,6 @@
 //! Keeps the threads of an async runtime from waiting for the disk.
 //!
-//! Every call to the real disk or the state store, and every wait for the commit thread, passes
+//! Every call to the real disk or the state store, and every wait for a commit task, passes
 //! through [`wait_for_disk`]. A runtime gives its threads a hook that first moves their other tasks
 //! elsewhere, so an overlooked call delays only the task that made it.
 //!

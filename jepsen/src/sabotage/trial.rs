@@ -563,7 +563,7 @@ mod tests {
 
     /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`,
     /// they are detected by the simulation, a test of `raft`, and integration tests.
-    const DETECTED_ELSEWHERE: [Bug; 46] = [
+    const DETECTED_ELSEWHERE: [Bug; 47] = [
         Bug::HealedFromOtherHistory,
         Bug::VotesBelowFloor,
         Bug::PacksLostUnseen,
@@ -581,6 +581,7 @@ mod tests {
         Bug::OffsetsAsRecords,
         Bug::JournalReusedEarly,
         Bug::JournalOldLap,
+        Bug::WriteCountsAsSynced,
         Bug::MemberIdReused,
         Bug::NewcomerVotes,
         Bug::OriginNotStored,

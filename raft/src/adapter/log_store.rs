@@ -53,6 +53,8 @@ pub(crate) struct LogStore {
 
 impl LogStore {
     pub(crate) fn new(replica: Arc<Replica>) -> Self {
+        // A leader takes only validated batches, and a follower's guard verifies each one.
+        replica.log.assume_verified_batches();
         Self { replica, catch_up_reads: None }
     }
 
@@ -210,7 +212,7 @@ impl RaftLogStorage<Types> for LogStore {
         self.replica.is_saving_vote.store(true, Ordering::Relaxed);
         let saved = durable.await;
         self.replica.is_saving_vote.store(false, Ordering::Relaxed);
-        saved.map_err(|_dropped| io::Error::other("the commit thread has exited"))?
+        saved.map_err(|_dropped| io::Error::other("the commit threads have exited"))?
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {

@@ -71,7 +71,7 @@ impl Ticket {
         state.acknowledge_early(self.acks);
     }
 
-    /// Records the local flush, which the commit thread may report before the position is known.
+    /// Records the local flush, which a commit thread may report before the position is known.
     pub(super) fn mark_flushed(&self, now: Instant) {
         let mut state = self.state.lock();
         state.timeline.flushed = Some(now);

@@ -31,6 +31,13 @@ const BLOCKING_THREADS_MAX: usize = 192;
 /// The type-erased result of blocking work.
 type AnyResult = Box<dyn Any + Send>;
 
+/// Returns the number of cores by which a node sizes its pools: the workers of its runtime. They
+/// follow the machine and its cgroup, or `TOKIO_WORKER_THREADS`. A simulation has one.
+#[doc(hidden)]
+pub fn cores() -> usize {
+    Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers())
+}
+
 /// Runs CPU-heavy or disk-bound work off the async threads. On a current-thread runtime, which
 /// tests and simulations use, it runs as an ordinary task, because extra threads would make a
 /// simulation nondeterministic.

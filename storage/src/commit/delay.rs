@@ -1,5 +1,5 @@
-//! The commit delay: a pause between two cycles, so that more small writes share one barrier, like
-//! `commit_delay` in Postgres.
+//! The commit delay: a pause between two shared writes, so that more small writes share one
+//! barrier, like `commit_delay` in Postgres.
 //!
 //! When all cores are busy, writes wait for CPU time anyway, and fewer barriers leave more of it
 //! for them. When a core is idle, a pause would only add latency. The delay therefore adapts to the
@@ -11,10 +11,10 @@
 //! | more than [`IDLE_PERCENT_HIGH`] | is halved |
 //! | unknown, as on systems without `/proc/stat` | is zero |
 //!
-//! The delay is measured from the start of a cycle, so a slow disk causes no additional pause.
-//! There is also no delay after a cycle with few operations or with large ones.
+//! The delay is measured from the start of a write, so a slow disk causes no additional pause.
+//! There is also no delay after a write with few operations or with large ones.
 
-use crate::log::{LogCore, Op};
+use crate::log::{LogCore, Turn};
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::time::{Duration, Instant};
@@ -25,13 +25,13 @@ const IDLE_PERCENT_LOW: u64 = 10;
 const IDLE_PERCENT_HIGH: u64 = 20;
 /// The kernel counts idle time in hundredths of a second.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
-/// The minimum number of operations in a cycle that suggests that a delay would collect more of
+/// The minimum number of operations in a write that suggests that a delay would collect more of
 /// them.
 const OPS_MIN: usize = 3;
-/// The cycle size above which no delay is applied, because the barrier's cost is already amortized.
+/// The write size above which no delay is applied, because the barrier's cost is already amortized.
 const BYTES_MAX: usize = 64 << 10;
 
-/// The delay of one commit thread.
+/// The delay of one store.
 #[derive(Debug)]
 pub(super) struct CommitDelay {
     delay: Duration,
@@ -51,10 +51,9 @@ impl CommitDelay {
         Self { delay: Duration::ZERO, sampled_at: now, sample: None }
     }
 
-    /// Returns the minimum time between the start of a cycle with `ops` and the start of the next
-    /// cycle.
-    pub(super) fn for_cycle(&mut self, ops: &[Op<LogCore>], now: Instant) -> Duration {
-        if !is_worth_waiting(ops.iter().map(|op| op.bytes)) {
+    /// Returns the minimum time between the start of a shared write and the start of the next.
+    pub(super) fn for_write(&mut self, turns: &[Turn<LogCore>], now: Instant) -> Duration {
+        if !is_worth_waiting(turns.iter().flat_map(|turn| &turn.ops).map(|op| op.bytes)) {
             return Duration::ZERO;
         }
         if now >= self.sampled_at + SAMPLE_INTERVAL {
@@ -78,8 +77,8 @@ impl CommitDelay {
 }
 
 /// Returns whether the operations are numerous and small enough to justify a delay.
-fn is_worth_waiting(sizes: impl ExactSizeIterator<Item = usize>) -> bool {
-    sizes.len() >= OPS_MIN && sizes.sum::<usize>() <= BYTES_MAX
+fn is_worth_waiting(sizes: impl Iterator<Item = usize> + Clone) -> bool {
+    sizes.clone().count() >= OPS_MIN && sizes.sum::<usize>() <= BYTES_MAX
 }
 
 impl CpuTime {

@@ -2,9 +2,9 @@
 //! contract tests.
 //!
 //! The log layer decides what is appended, truncated, sealed, replaced and removed, and maintains
-//! the segment catalogue. An engine only stores bytes. All writes to a log come from the commit
-//! thread, except for the replacement of sealed segments. Reads may come from any thread at any
-//! time.
+//! the segment catalogue. An engine only stores bytes. Different logs are written concurrently.
+//! Within a log, only a write and the replacement of a sealed segment may overlap a barrier. Reads
+//! may come from any thread at any time.
 
 use crate::{GroupId, Header, Index, MemoryPart, Offset, StoredEntry};
 use batches::{BatchRead, ReadPlan, Span, Verdict};
@@ -130,9 +130,39 @@ pub trait Engine: Send + Sync + 'static {
     /// Appends frames to the segment. On return they are in the page cache, but not yet durable.
     fn write(&self, segment: SegmentId, frames: &[Frame]) -> io::Result<()>;
 
+    /// Appends frames whose batches are known to match their own checksums.
+    #[doc(hidden)]
+    fn write_verified(&self, segment: SegmentId, frames: &[Frame]) -> io::Result<()> {
+        self.write(segment, frames)
+    }
+
     /// Makes all earlier writes to these segments durable, with as few device flushes as possible.
     /// Skips segments that have been removed since.
     fn barrier(&self, dirty: &[SegmentId]) -> io::Result<()>;
+
+    /// Runs a [`Engine::barrier`], but leaves any background work to [`Engine::upkeep`].
+    #[doc(hidden)]
+    fn shared_barrier(&self, dirty: &[SegmentId]) -> io::Result<()> {
+        self.barrier(dirty)
+    }
+
+    /// Runs a barrier for one log, without waiting for those of other logs if that is possible.
+    #[doc(hidden)]
+    fn direct_barrier(&self, dirty: &[SegmentId]) -> io::Result<()> {
+        self.barrier(dirty)
+    }
+
+    /// Returns whether there is background work, without waiting for the disk.
+    #[doc(hidden)]
+    fn needs_upkeep(&self) -> bool {
+        false
+    }
+
+    /// Runs a step of the background work, and returns whether the next one can follow at once.
+    #[doc(hidden)]
+    fn upkeep(&self) -> bool {
+        false
+    }
 
     /// Durably truncates the segment after the entry `last`, or removes all its entries if `last`
     /// is `None`. Truncating a sealed segment, even at its current end, makes it the active segment
@@ -141,7 +171,7 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Durably replaces the contents of a sealed segment with new frames for the same entries.
     /// After a crash, each entry has either its old or its new contents. Only one replacement may
-    /// run per segment, but it may run concurrently with reads and with the commit thread. Fails
+    /// run per segment, but it may run concurrently with reads and with commit tasks. Fails
     /// with `NotFound` if the segment is removed in the meantime.
     fn replace(&self, segment: SegmentId, frames: NextFrames<'_>) -> io::Result<()>;
 

@@ -1,11 +1,12 @@
-//! The in-memory state of one log, and the updates that the commit thread makes to it.
+//! The in-memory state of one log, and the updates that commit tasks make to it.
 //!
 //! There are two locks. `writer` serializes appends, truncations and purges, and is held even while
-//! waiting for the queue. `inner` is held only briefly, never during disk I/O. The commit thread
-//! acquires only `inner`.
+//! waiting for the queue. `inner` is held only briefly, never during disk I/O. Commit tasks
+//! acquire only `inner`.
 
 use super::catalogue::{Catalogue, SealedSegmentMeta, SegmentRow, TruncationEffect};
 use super::known_damage::KnownDamage;
+use super::op::LogKey;
 use super::shared::SharedLogResources;
 use super::tail_cache::TailCache;
 use super::terms::Terms;
@@ -22,6 +23,7 @@ use crate::{
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 /// The index of packs that a log reads from, and the position of its entry.
@@ -34,11 +36,13 @@ pub(super) struct ActivePacks {
 /// The state of one log, shared by its readers and its writer.
 pub(crate) struct LogCore {
     group: GroupId,
+    pub(super) key: LogKey,
+    has_verified_batches: AtomicBool,
     /// The name of the log in log messages and errors.
     name: String,
     pub(super) shared: Arc<SharedLogResources<LogCore>>,
     pub(super) writer: Mutex<()>,
-    /// Delays the removal of the log. The commit thread cannot use `writer` for that, because an
+    /// Delays the removal of the log. A commit task cannot use `writer` for that, because an
     /// append holds it while it waits for the commit queue.
     removal: Mutex<()>,
     /// Never held during I/O, because runtime threads take it.
@@ -110,6 +114,8 @@ impl LogCore {
     ) -> Self {
         Self {
             group,
+            key: shared.next_log_key(),
+            has_verified_batches: AtomicBool::new(false),
             name: name.to_owned(),
             shared,
             writer: Mutex::new(()),
@@ -128,6 +134,14 @@ impl LogCore {
     /// Returns the name of the log in log messages and errors.
     pub(crate) fn name(&self) -> &str {
         &self.name
+    }
+
+    pub(super) fn assume_verified_batches(&self) {
+        self.has_verified_batches.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_verified_batches(&self) -> bool {
+        self.has_verified_batches.load(Ordering::Relaxed)
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -261,6 +275,13 @@ impl LogCore {
         }
     }
 
+    /// Fails this log and the whole node, which cannot persist votes or purge points without the
+    /// state store.
+    pub(crate) fn fail_node(&self, error: &io::Error) {
+        self.shared.fail(Fault::of(error), error.to_string());
+        self.fail(&with_log_name(self.name(), error));
+    }
+
     /// Closes a log that is being removed.
     pub(crate) fn mark_removed(&self) {
         let _removal = self.removal.lock();
@@ -281,13 +302,8 @@ impl LogCore {
     }
 }
 
-/// Progress updates from the commit thread.
+/// Progress updates from commit tasks.
 impl LogCore {
-    /// Returns the index after the last entry written to the engine.
-    pub(crate) fn written(&self) -> Index {
-        self.lock().watermarks.written()
-    }
-
     pub(crate) fn mark_written(&self, next: Index) {
         let mut inner = self.lock();
         inner.watermarks.write(next);
@@ -315,7 +331,7 @@ impl LogCore {
     }
 }
 
-/// The state rows that the commit thread writes for a log. Only the rows of a truncation are
+/// The state rows that commit tasks write for a log. Only the rows of a truncation are
 /// flushed here.
 impl LogCore {
     pub(crate) fn record_created(&self, first: Index, base_offset: Offset) -> io::Result<()> {

@@ -1,7 +1,7 @@
 //! One log: positions, offsets, tail cache and the catalogue of its segments.
 //!
 //! ```text
-//!   append ──► memory (tail, catalogue, terms) ──► queue ──► commit thread ──► engine
+//!   append ──► memory (tail, catalogue, terms) ──► queue ──► commit tasks ───► engine
 //!   read   ◄── tail, else ◄───────────────────────────────────────────────────── engine
 //! ```
 //!
@@ -42,7 +42,10 @@ pub use notes::Note;
 pub use op::CompletionCallback;
 pub(crate) use op::{AppendStep, Completion, Op, OpKind};
 pub(crate) use open::{interrupted_removals, listed_segment, remove_group};
-pub(crate) use queue::DrainResult;
+pub(crate) use queue::{
+    Assignment, Effect, ExecutedOp, PendingWrites, Queue, Task, TaskKind, Turn,
+    concurrent_tasks_max,
+};
 pub use remains::Remains;
 pub(crate) use repair::{AnyLog, Filling, UnopenedLog};
 use rewrite::Rewritten;
@@ -112,6 +115,12 @@ impl Log {
     pub fn set_flush(&self, policy: FlushPolicy) {
         self.core.set_flush(policy);
     }
+    /// Promises that each appended batch matches its own checksum, from which that of its frame is
+    /// then derived. A batch that does not match reads back as damaged.
+    #[doc(hidden)]
+    pub fn assume_verified_batches(&self) {
+        self.core.assume_verified_batches();
+    }
     /// Sets the limits at which a new segment is started, starting with the next append.
     pub fn set_roll(&self, roll: Roll) {
         self.core.lock().roll = roll;
@@ -119,7 +128,7 @@ impl Log {
     /// Appends entries and returns their headers with the assigned offsets. The entries are
     /// readable on return. Blocks while the commit queue is full.
     ///
-    /// `done` is called exactly once. The commit thread calls it when these and all earlier entries
+    /// `done` is called exactly once. A commit thread calls it when these and all earlier entries
     /// are flushed, or with an error. It is also called if this method fails.
     ///
     /// # Errors
@@ -484,7 +493,7 @@ impl Log {
         self.core.push_and_wait(OpKind::Sync)()
     }
 
-    /// Runs the pending commit cycles on this thread if the store has no commit thread. Call it
+    /// Runs the pending commit tasks on this thread if the store has no commit threads. Call it
     /// before blocking on the callback of an append or a vote.
     pub fn run_pending(&self) {
         self.core.shared.run_pending();

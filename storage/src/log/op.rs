@@ -1,15 +1,15 @@
-//! The operations that a log queues for the commit thread.
+//! The operations that a log queues for the commit threads.
 
 use super::catalogue::{SealedSegmentMeta, TruncationEffect};
 use crate::engine::{Frame, SegmentId};
 use crate::{FlushPolicy, Index, Marker, Offset};
 use std::io;
-use std::sync::Arc;
 
-/// One operation on one log. `L` is the log's state, which the queue only passes on to the commit
-/// thread.
-pub(crate) struct Op<L> {
-    pub(crate) log: Arc<L>,
+/// Identifies an open log. A log that is opened again after a failure has a new key.
+pub(crate) type LogKey = u64;
+
+/// One operation on one log.
+pub(crate) struct Op {
     pub(crate) kind: OpKind,
     /// Payload bytes, reserved in the queue until the operation is done.
     pub(crate) bytes: usize,
@@ -53,6 +53,33 @@ pub(crate) enum OpKind {
     Remove,
 }
 
+/// How an operation is ordered with the syncs of its log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OpClass {
+    /// It completes after a barrier.
+    Durable,
+    /// It may complete after its write.
+    Buffered,
+    /// It changes the log's segments.
+    Exclusive,
+}
+
+impl OpKind {
+    pub(crate) fn class(&self) -> OpClass {
+        let creates = |step: &AppendStep| matches!(step, AppendStep::Create { .. });
+        match self {
+            Self::Append { steps, .. } if steps.iter().any(creates) => OpClass::Exclusive,
+            Self::Append { policy: FlushPolicy::Always, .. } | Self::Vote(_) | Self::Sync => {
+                OpClass::Durable
+            }
+            Self::Append { .. } => OpClass::Buffered,
+            Self::Truncate { .. } | Self::Purge { .. } | Self::Seal(_) | Self::Remove => {
+                OpClass::Exclusive
+            }
+        }
+    }
+}
+
 /// A step of an append.
 pub(crate) enum AppendStep {
     /// Creates a new segment once the previous one is durable.
@@ -73,7 +100,7 @@ pub(crate) enum AppendStep {
     },
 }
 
-/// A callback that the commit thread calls once, when an operation is flushed according to the
+/// A callback that a commit thread calls once, when an operation is flushed according to the
 /// log's policy.
 pub type CompletionCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
@@ -101,7 +128,7 @@ impl Completion {
 impl Drop for Completion {
     fn drop(&mut self) {
         if let Some(done) = self.0.take() {
-            done(Err(io::Error::other("the commit thread ended before this was flushed")));
+            done(Err(io::Error::other("the commit threads ended before this was flushed")));
         }
     }
 }

@@ -187,7 +187,7 @@ impl<'a> LogOpener<'a> {
         }
         // After a process crash, the last writes may still be only in the page cache. Sync them
         // now, because the frames that follow will claim that they are durable.
-        engine.barrier(&[segment])?;
+        engine.direct_barrier(&[segment])?;
         self.update_row(first, &SegmentRow::Created { base_offset })?;
         catalogue.active = Some(active);
         Ok(())

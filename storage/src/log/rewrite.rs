@@ -1,7 +1,7 @@
 //! Replaces the batches of a sealed segment, which is how compaction modifies a log.
 //!
 //! Invariants: indexes, terms and offsets do not change. Only sealed segments are rewritten, one
-//! whole segment at a time. The commit thread is not involved, because a sealed segment is durable
+//! whole segment at a time. No commit thread is involved, because a sealed segment is durable
 //! and receives no appends, and the engine handles a concurrent removal.
 
 use super::catalogue::SealedSegmentMeta;
@@ -61,7 +61,7 @@ impl LogCore {
         })
     }
 
-    /// Returns the sealed segment that ends at `end`, if the commit thread has made it durable.
+    /// Returns the sealed segment that ends at `end`, if a commit thread has made it durable.
     fn sealed_at(&self, end: Index) -> Option<SealedSegmentMeta> {
         let mut inner = self.lock();
         let is_durable = end < inner.watermarks.durable();

@@ -1,5 +1,6 @@
 //! The resources that all logs of a node share: the engine, the state store and the commit queue.
 
+use super::op::LogKey;
 use super::queue::Queue;
 use super::tail_cache::TailCacheBudget;
 use crate::counters::{Counters, Totals};
@@ -10,12 +11,13 @@ use crate::space::DiskSpaceMonitor;
 use crate::waiting::wait_for_disk;
 use crate::{Clock, Fault, MemoryPart, State};
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
-/// A driver of commit cycles that runs them on the calling thread.
+/// A driver of commit tasks that runs them on the calling thread.
 pub(crate) trait RunPending: Send + Sync {
-    /// Runs cycles until the queue is empty. Does nothing if called from a callback, because a
-    /// cycle is already running.
+    /// Runs tasks until none is due. Does nothing if called from a callback, because a task
+    /// is already running.
     fn run_pending(&self);
 }
 
@@ -24,7 +26,7 @@ pub(crate) struct SharedLogResources<L> {
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) state: State,
     pub(crate) queue: Queue<L>,
-    /// The driver that runs commit cycles when there is no commit thread.
+    /// The driver that runs commit tasks when there are no commit threads.
     pub(crate) manual_driver: OnceLock<Weak<dyn RunPending>>,
     pub(crate) totals: Totals,
     pub(crate) steps: CommitSteps,
@@ -35,8 +37,9 @@ pub(crate) struct SharedLogResources<L> {
     pub(crate) segment_bytes: u64,
     /// The tracker of free disk space.
     pub(crate) space: Arc<DiskSpaceMonitor>,
-    /// The failure that stopped the commit thread, if any.
+    /// The failure that stopped the commit threads, if any.
     failure: OnceLock<(Fault, String)>,
+    opened_logs: AtomicU64,
     /// The data directory lock. It is held until the last handle is dropped, because sled may write
     /// until then.
     _directory: Directory,
@@ -50,12 +53,12 @@ impl<L> SharedLogResources<L> {
         space: Arc<DiskSpaceMonitor>,
         segment_bytes: u64,
         cache_bytes: usize,
-        queue_bytes: usize,
+        queue: Queue<L>,
     ) -> Self {
         Self {
             engine,
             state,
-            queue: Queue::new(queue_bytes),
+            queue,
             manual_driver: OnceLock::new(),
             totals: Totals::default(),
             steps: CommitSteps::default(),
@@ -64,8 +67,13 @@ impl<L> SharedLogResources<L> {
             segment_bytes,
             space,
             failure: OnceLock::new(),
+            opened_logs: AtomicU64::new(0),
             _directory: directory,
         }
+    }
+
+    pub(super) fn next_log_key(&self) -> LogKey {
+        self.opened_logs.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Records the failure that prevents the node from committing. Only the first failure is kept.
@@ -80,7 +88,7 @@ impl<L> SharedLogResources<L> {
         self.failure.get()
     }
 
-    /// Runs the pending commit cycles on this thread if the store has no commit thread. Call it
+    /// Runs the pending commit tasks on this thread if the store has no commit threads. Call it
     /// before blocking on a commit.
     pub(crate) fn run_pending(&self) {
         if let Some(driver) = self.manual_driver.get().and_then(Weak::upgrade) {

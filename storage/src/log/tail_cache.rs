@@ -5,7 +5,7 @@
 //!     engine only  |  engine and memory  |  memory only  |
 //! ```
 //!
-//! Only written entries are evicted, oldest first across the node (the commit thread tracks the
+//! Only written entries are evicted, oldest first across the node (`commit::committer` tracks the
 //! order). Unwritten entries are therefore bounded by the commit queue, and written ones by
 //! [`TailCacheBudget`].
 //!

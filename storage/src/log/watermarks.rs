@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A truncation takes effect immediately in memory, and later on disk, in queue order. In between,
-//! the commit thread still reports progress for entries that were removed, so a pending truncation
+//! commit tasks still report progress for entries that were removed, so a pending truncation
 //! caps that progress.
 
 use crate::Index;

@@ -1,5 +1,5 @@
-//! Appends, truncations and purges. They take effect immediately in memory, and the commit thread
-//! applies them to disk in order.
+//! Appends, truncations and purges. They take effect immediately in memory, and commit tasks
+//! apply them to disk in order.
 
 use super::catalogue::ActiveSegmentMeta;
 use super::core::{Inner, LogCore};
@@ -57,7 +57,7 @@ impl LogCore {
     }
 
     /// Adds the entries to the in-memory state, and returns their headers and the work for the
-    /// commit thread.
+    /// commit queue.
     fn append_in_memory(
         &self,
         inner: &mut Inner,
@@ -277,8 +277,14 @@ impl LogCore {
         }
     }
 
+    /// Waits until no task uses the files of this failed log, so that it can be opened again.
+    pub(crate) fn await_tasks(self: &Arc<Self>) {
+        // The result is the log's failure.
+        drop(self.push_and_wait(OpKind::Sync)());
+    }
+
     pub(super) fn push(self: &Arc<Self>, kind: OpKind, bytes: usize, completion: Completion) {
-        self.shared.queue.push(Op { log: Arc::clone(self), kind, bytes, completion });
+        self.shared.queue.push(self.key, self, Op { kind, bytes, completion });
     }
 
     /// Returns the header of an entry that the log must contain, or fails with `NotFound`.

@@ -5,7 +5,6 @@
 //! pages.
 
 use super::DiskSpaceMonitor;
-use crate::Fault;
 use crate::disk::{Disk, DiskFile, FileSystemSize};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -32,22 +31,10 @@ impl ReservedDisk {
     }
 }
 
-/// Runs `operation`. If it fails for lack of space and the reserve can be released, retries it
-/// once.
-fn with_reserve<T>(
-    space: &DiskSpaceMonitor,
-    mut operation: impl FnMut() -> io::Result<T>,
-) -> io::Result<T> {
-    match operation() {
-        Err(error) if Fault::of(&error) == Fault::NoSpace && space.release_reserve() => operation(),
-        outcome => outcome,
-    }
-}
-
 #[deny(clippy::missing_trait_methods, reason = "a default method would bypass the wrapped disk")]
 impl Disk for ReservedDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        with_reserve(&self.space, || self.disk.create(path)).map(|file| self.wrap(file))
+        self.space.with_reserve(|| self.disk.create(path)).map(|file| self.wrap(file))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -55,7 +42,7 @@ impl Disk for ReservedDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        with_reserve(&self.space, || self.disk.rename(from, to))
+        self.space.with_reserve(|| self.disk.rename(from, to))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
@@ -63,7 +50,7 @@ impl Disk for ReservedDisk {
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        with_reserve(&self.space, || self.disk.create_dir(path))
+        self.space.with_reserve(|| self.disk.create_dir(path))
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
@@ -94,14 +81,8 @@ impl Disk for ReservedDisk {
 #[deny(clippy::missing_trait_methods, reason = "a default method would bypass the wrapped file")]
 impl DiskFile for ReservedFile {
     fn write_all_at(&self, position: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
-        // A write advances its slices, so keep the originals for the retry.
-        let mut originals = slices.to_vec();
-        match self.file.write_all_at(position, slices) {
-            Err(error) if Fault::of(&error) == Fault::NoSpace && self.space.release_reserve() => {
-                self.file.write_all_at(position, &mut originals)
-            }
-            outcome => outcome,
-        }
+        // A write advances its slices, so each attempt needs its own copy.
+        self.space.with_reserve(|| self.file.write_all_at(position, &mut slices.to_vec()))
     }
 
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
@@ -117,7 +98,7 @@ impl DiskFile for ReservedFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        with_reserve(&self.space, || self.file.set_len(len))
+        self.space.with_reserve(|| self.file.set_len(len))
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {

@@ -536,22 +536,3 @@ fn entries_out_of_order_are_refused() {
     }
     assert_eq!(engine.read(id(1, 0), Index::ZERO, usize::MAX).unwrap().len(), 2);
 }
-
-#[test]
-fn unsynced_writes_are_written_back_and_a_failed_writeback_fails_the_next_barrier() {
-    let disk = FaultyDisk::new(1);
-    let engine = SegmentEngine::open(Arc::new(disk.clone()), Path::new("/data"), 16 << 20).unwrap();
-    let segment = id(1, 0);
-    engine.create(segment, Offset::ZERO).unwrap();
-    let syncs = disk.counts().data;
-    disk.fail_syncs(1);
-    engine.write(segment, &[frame(0, 1, 8 << 20)]).unwrap();
-    // This write starts the writeback, and may already see its failure.
-    drop(engine.write(segment, &frames(1..2)));
-    let deadline = Instant::now() + Duration::from_mins(1);
-    while disk.counts().data == syncs {
-        assert!(Instant::now() < deadline, "the segment was not written back");
-        std::thread::yield_now();
-    }
-    engine.barrier(&[segment]).unwrap_err();
-}

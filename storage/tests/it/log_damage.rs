@@ -249,8 +249,10 @@ fn the_journal_restores_its_entries_to_a_destroyed_file_whose_end_stays_in_doubt
     for len in [None, Some(0), Some(HEADER_BYTES + 100)] {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path(), EngineKind::Segment);
-        let entries = (0..5).map(|index| data(1, index, batch(2, 100, index))).collect();
-        append(&store.log(GROUP).unwrap(), entries);
+        // Together they would exceed a sixteenth of a segment, and bypass the journal.
+        for index in 0..5 {
+            append(&store.log(GROUP).unwrap(), vec![data(1, index, batch(2, 100, index))]);
+        }
         store.state().durable_flush().unwrap();
         drop(store);
         let path = segment_path(dir.path(), &(Index::ZERO..Index::new(5)));

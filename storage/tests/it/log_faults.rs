@@ -137,7 +137,7 @@ fn a_trim_is_durable_under_any_flush_policy() {
     assert!(log.is_durable());
 }
 
-/// Blocks the commit thread in a callback until the returned sender is used or dropped.
+/// Blocks the shared sync in a callback until the returned sender is used or dropped.
 fn block_commit_thread(log: &Log, index: u64) -> mpsc::Sender<()> {
     let (release, release_rx) = mpsc::channel::<()>();
     let (blocked_tx, blocked_rx) = mpsc::channel();

@@ -11,12 +11,11 @@
 
 #![allow(clippy::similar_names, reason = "the test compares similar states")]
 
-use crate::logs::{batch, data, options, position};
+use crate::logs::{batch, copy_dir, data, options, position};
 use bytes::Bytes;
 use proptest::prelude::*;
 use protocol::batch::RecordBatch;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use storage::disk::FaultyDisk;
 use storage::{
@@ -412,23 +411,6 @@ impl Harness {
         // Store a new vote, so that the stored vote is known from here on.
         self.step(&Step::Vote);
         self.step(&Step::Wait);
-    }
-}
-
-/// Replaces `to` with a recursive copy of `from`.
-fn copy_dir(from: &Path, to: &Path) {
-    if to.exists() {
-        std::fs::remove_dir_all(to).unwrap();
-    }
-    std::fs::create_dir_all(to).unwrap();
-    for entry in std::fs::read_dir(from).unwrap() {
-        let entry: PathBuf = entry.unwrap().path();
-        let target = to.join(entry.file_name().unwrap());
-        if entry.is_dir() {
-            copy_dir(&entry, &target);
-        } else {
-            std::fs::copy(&entry, &target).unwrap();
-        }
     }
 }
 

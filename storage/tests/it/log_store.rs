@@ -292,9 +292,6 @@ fn the_tail_cache_stays_within_its_budget() {
     for log in &logs {
         fill(log, 10);
     }
-    // A cycle runs its callbacks before it evicts. Once this sync returns, the previous cycle's
-    // eviction is complete.
-    logs[0].sync().unwrap();
     let cached = store.counters().cache_bytes;
     assert!(cached <= budget as u64, "{cached} of {budget}");
     assert!(cached > 0);

@@ -9,7 +9,7 @@ use std::path::Path;
 /// are allowed.
 const ALLOWED: &[(&str, &str)] = &[
     ("protocol/src/batch/record_batch", "a batch, its header and its builder are one format"),
-    ("storage/src/backing", "the logs and their commit thread share the backing storage"),
+    ("storage/src/backing", "the logs and their commit threads share the backing storage"),
 ];
 const ALLOWED_MAX: usize = 2;
 

@@ -212,7 +212,7 @@ fn storage(
         faults,
     } = *counters;
     counter(out, "storage_flushes", "Log flushes to disk", barriers)?;
-    counter(out, "storage_group_commits", "Group commits by the commit thread", group_commits)?;
+    counter(out, "storage_group_commits", "Group commits by the commit threads", group_commits)?;
     counter(out, "storage_entries_written", "Log entries written", entries)?;
     counter(out, "storage_payload_written_bytes", "Payload bytes written to logs", bytes)?;
     counter(out, "storage_votes", "Raft votes persisted", votes)?;
@@ -237,8 +237,8 @@ fn storage(
     let max = ConstGauge::new(seconds(barrier_ns_max));
     let help = "Duration of the longest flush since the node started";
     max.encode(out.encode_descriptor("storage_flush_time_max", help, unit, max.metric_type())?)?;
-    gauge(out, "storage_queue_operations", "Writes queued for the commit thread", queue_depth)?;
-    gauge(out, "storage_queue_bytes", "Payload bytes queued for the commit thread", queue_bytes)?;
+    gauge(out, "storage_queue_operations", "Writes queued for the commit threads", queue_depth)?;
+    gauge(out, "storage_queue_bytes", "Payload bytes queued for the commit threads", queue_bytes)?;
     gauge(out, "storage_cache_bytes", "Payload bytes of recent entries in memory", cache_bytes)?;
     gauge(out, "storage_open_segments", "Open segment files", open_segments)?;
     let help = "Failed disk operations, by kind";

@@ -2,7 +2,7 @@
 
 use super::extent::Extent;
 use super::file::SegmentFile;
-use super::frame::{FrameWriteBatch, to_u64, to_usize};
+use super::frame::{Batches, FrameWriteBatch, to_u64, to_usize};
 use super::sealed::SealedSegmentHandle;
 use crate::Index;
 use crate::engine::Frame;
@@ -37,7 +37,7 @@ impl ActiveSegmentWriter {
     }
 
     /// Appends frames with a single write call.
-    pub(super) fn write(&self, frames: &[Frame]) -> io::Result<()> {
+    pub(super) fn write(&self, frames: &[Frame], batches: Batches) -> io::Result<()> {
         let _writer = self.writer.lock();
         self.file.check_health()?;
         let (mut next, end) =
@@ -51,7 +51,7 @@ impl ActiveSegmentWriter {
             }
             next = next.next();
         }
-        let batch = FrameWriteBatch::encode(frames, self.file.seed)?;
+        let batch = FrameWriteBatch::encode_with(frames, self.file.seed, batches)?;
         let written = self.file.file.write_all_at(end, &mut batch.slices());
         written.map_err(|error| self.file.poison_with("write", &error))?;
         self.file.publish(|extent| {
@@ -75,7 +75,7 @@ impl ActiveSegmentWriter {
             None if next == self.file.id.first => Extent::empty(next).end,
             None => return self.check_ends_at(next),
         };
-        self.shorten(end.position).inspect_err(|_| self.file.poison())?;
+        self.shorten(end.position).inspect_err(|error| self.file.poison(error))?;
         self.file.cursors.lock().clear();
         self.file.publish(|extent| extent.truncate(end));
         self.file.mark_synced(end.position);

@@ -13,7 +13,7 @@ use super::window::ReadAheadBuffer;
 use crate::disk::DiskFile;
 use crate::engine::SegmentId;
 use crate::engine::repair::intact_prefix;
-use crate::{Index, Offset, StoredEntry, fault, pack, planted};
+use crate::{Fault, Index, Offset, StoredEntry, fault, pack, planted};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use protocol::batch::HEADER_BYTES as BATCH_HEADER_BYTES;
@@ -21,7 +21,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 /// The read buffer size for skipping from one frame header to the next.
@@ -39,16 +39,13 @@ pub(super) struct SegmentFile {
     /// The boundaries at which recent reads stopped. A consumer's next read starts at one of them.
     pub(super) cursors: Mutex<VecDeque<Boundary>>,
     truncation_lock: RwLock<()>,
-    poisoned: AtomicBool,
+    /// The category and the message of the first failed write or sync.
+    poison: OnceLock<(Fault, String)>,
     /// The position up to which the bytes are durable, either in this file or in the journal.
     synced_position: AtomicU64,
-    /// The position up to which the bytes are durable or queued for writeback.
-    writeback_position: AtomicU64,
     /// Held during a sync. The kernel reports a write error to only one of two concurrent syncs of
     /// a descriptor.
     sync_lock: Mutex<()>,
-    /// The error of a writeback, which has no caller to return it to.
-    writeback_error: OnceLock<io::Error>,
 }
 
 impl SegmentFile {
@@ -68,11 +65,9 @@ impl SegmentFile {
             extent: RwLock::new(extent),
             cursors: Mutex::default(),
             truncation_lock: RwLock::new(()),
-            poisoned: AtomicBool::new(false),
+            poison: OnceLock::new(),
             synced_position: AtomicU64::new(end),
-            writeback_position: AtomicU64::new(end),
             sync_lock: Mutex::new(()),
-            writeback_error: OnceLock::new(),
         }
     }
 
@@ -103,50 +98,33 @@ impl SegmentFile {
 
     /// Rejects all writes and syncs until recovery, because the disk contents are unknown after a
     /// failed write or sync.
-    pub(super) fn poison(&self) {
-        self.poisoned.store(true, Ordering::Release);
+    pub(super) fn poison(&self, error: &io::Error) {
+        self.poison.get_or_init(|| (Fault::of(error), error.to_string()));
     }
 
+    /// Fails with the fault of the original error, because a concurrent write or sync may be the
+    /// first to report it, and the fault decides whether the log is opened again.
     pub(super) fn check_health(&self) -> io::Result<()> {
-        if let Some(error) = self.writeback_error.get() {
-            return Err(self.poison_with("sync", error));
-        }
-        if self.poisoned.load(Ordering::Acquire) {
-            let message =
-                format!("{}: a write or sync failed; recover it first", self.path.display());
-            return Err(io::Error::other(message));
-        }
-        Ok(())
+        let Some((fault, cause)) = self.poison.get() else { return Ok(()) };
+        let path = self.path.display();
+        Err(fault.error(&format!("{path}: a write or sync failed ({cause}); recover it first")))
     }
 
-    /// Calls `fdatasync`. A failure poisons the file, so the sync is never retried.
+    /// Makes the bytes that were written before this call durable. Only the log's own tasks call
+    /// it, so no truncation runs meanwhile.
     pub(super) fn sync(&self) -> io::Result<()> {
-        let _exclusive = self.sync_lock.lock();
-        self.check_health()?;
         let end = self.with_extent(|extent| extent.end.position);
-        self.file.sync_data().map_err(|error| self.poison_with("sync", &error))?;
+        self.write_back()?;
         self.mark_synced(end);
         Ok(())
     }
 
-    /// Returns whether at least `bytes` are neither durable nor queued for writeback, and if so
-    /// counts them as queued.
-    pub(super) fn claim_writeback(&self, bytes: u64) -> bool {
-        let end = self.with_extent(|extent| extent.end.position);
-        let claim = |position| (end >= position + bytes).then_some(end);
-        self.writeback_position.fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim).is_ok()
-    }
-
     /// Calls `fdatasync` without marking anything as durable, since the file may be truncated
-    /// meanwhile.
-    pub(super) fn write_back(&self) {
+    /// meanwhile. A failure poisons the file, so the sync is never retried.
+    pub(super) fn write_back(&self) -> io::Result<()> {
         let _exclusive = self.sync_lock.lock();
-        if self.check_health().is_ok()
-            && !self.unsynced().is_empty()
-            && let Err(error) = self.file.sync_data()
-        {
-            self.writeback_error.get_or_init(|| error);
-        }
+        self.check_health()?;
+        self.file.sync_data().map_err(|error| self.poison_with("sync", &error))
     }
 
     /// Returns the byte range that is written but not yet durable.
@@ -184,13 +162,12 @@ impl SegmentFile {
     /// Records that the file is durable up to byte `end`.
     pub(super) fn mark_synced(&self, end: u64) {
         self.synced_position.store(end, Ordering::Release);
-        self.writeback_position.store(end, Ordering::Relaxed);
     }
 
     /// Poisons the file after a failed write or sync, and returns the error with the path and
     /// operation added.
     pub(super) fn poison_with(&self, operation: &str, error: &io::Error) -> io::Error {
-        self.poison();
+        self.poison(error);
         fault::with_message(error, format!("{}: {operation}: {error}", self.path.display()))
     }
 

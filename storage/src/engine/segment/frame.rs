@@ -232,15 +232,30 @@ enum FrameWriteSlice<'a> {
     Payload(&'a [u8]),
 }
 
+/// Whether the record batches of a write are known to match their own checksums.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Batches {
+    Unverified,
+    Verified,
+}
+
 impl<'a> FrameWriteBatch<'a> {
     pub(super) fn encode(frames: &'a [Frame], seed: ChecksumSeed) -> io::Result<Self> {
+        Self::encode_with(frames, seed, Batches::Unverified)
+    }
+
+    pub(super) fn encode_with(
+        frames: &'a [Frame],
+        seed: ChecksumSeed,
+        batches: Batches,
+    ) -> io::Result<Self> {
         let mut batch = Self {
             buffer: Vec::with_capacity(frames.len() * (FRAME_HEADER_BYTES + 2 * STAMP_BYTES)),
             parts: Vec::with_capacity(frames.len() * 2 + 1),
             part_start: 0,
         };
         for frame in frames {
-            batch.push(frame, seed)?;
+            batch.push(frame, seed, batches)?;
         }
         batch.finish_part();
         Ok(batch)
@@ -254,9 +269,13 @@ impl<'a> FrameWriteBatch<'a> {
         self.parts.iter().map(|part| IoSlice::new(slice(part))).collect()
     }
 
-    fn push(&mut self, frame: &'a Frame, seed: ChecksumSeed) -> io::Result<()> {
+    fn push(&mut self, frame: &'a Frame, seed: ChecksumSeed, batches: Batches) -> io::Result<()> {
         let (stamp, rest) = stamp(frame)?;
-        let payload_crc = crc32c::crc32c_append(seed.checksum(&stamp), rest);
+        let payload_crc = if batches == Batches::Verified && frame.header.kind == EntryKind::Data {
+            batch::append_checksum(seed.checksum(&stamp), &frame.payload, STAMP_BYTES)
+        } else {
+            crc32c::crc32c_append(seed.checksum(&stamp), rest)
+        };
         let frame_header =
             FrameHeader { header: frame.header, durable: frame.durable, payload_crc };
         self.buffer.extend_from_slice(&frame_header.encode(seed));

@@ -39,11 +39,11 @@ mod search;
 mod spares;
 mod stored_index;
 mod window;
-mod writeback;
 
 pub use barrier::{Barrier, plan_barrier};
 pub use frame::frame_bytes;
 pub use header::HEADER_BYTES;
+pub(crate) use journal::{JournalLimits, is_worth_journaling};
 pub(crate) use spares::{HelperThreadMode, discard_leftovers};
 
 use super::batches::{BatchRead, ReadPlan};
@@ -56,12 +56,12 @@ use crate::disk::{Disk, DiskFile};
 use crate::finding::{Finding, Restart};
 use crate::{Fault, GroupId, Header, Index, MemoryPart, Offset, StoreMemory, StoredEntry};
 use active::ActiveSegmentWriter;
-use barrier::SyncPool;
+use barrier::sync_each;
 use extent::Extent;
 use file::SegmentFile;
-use frame::ChecksumSeed;
+use frame::{Batches, ChecksumSeed};
 use header::{FileHeader, FileHeaderOutcome};
-use journal::Journal;
+use journal::{Journal, JournalSize};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use rebuild::FileRebuild;
 use recovery::{HeaderlessContents, HeaderlessFileDecision, TailRecoveryDecision};
@@ -69,20 +69,22 @@ use replacement::Replacement;
 use replay_target::ReplayTarget;
 use sealed::{SealedFileCache, SealedSegmentHandle, expect_header};
 use search::FileSearch;
-use spares::Spares;
+use spares::{Spare, Spares};
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use stored_index::StoredIndexes;
-use writeback::Writeback;
 
 /// The estimated memory per segment in addition to its index: two copies of its path, its slot in
 /// the map, and its row in the log's catalogue.
 const SEGMENT_MEMORY_BYTES: usize = 512;
 /// The number of digits in a segment file's name, enough for any `u64`.
 const NAME_DIGITS: usize = 20;
+
+/// The concurrent syncs of an engine that is used without a store.
+const STANDALONE_SYNCS_MAX: usize = 32;
 
 /// The engine that keeps frames in segment files.
 pub struct SegmentEngine {
@@ -95,8 +97,7 @@ pub struct SegmentEngine {
     indexes: StoredIndexes,
     spares: Spares,
     journal: Journal,
-    pool: Option<SyncPool>,
-    writeback: Option<Writeback>,
+    syncs_max: usize,
 }
 
 /// A segment that was created, recovered or opened.
@@ -127,7 +128,8 @@ struct SlotUsage {
 impl SegmentEngine {
     /// Opens the engine in a data directory. New segment files are `segment_bytes` long.
     pub fn open(disk: Arc<dyn Disk>, dir: &Path, segment_bytes: u64) -> io::Result<Self> {
-        let (helpers, memory) = (HelperThreadMode::Threads, StoreMemory::MAX);
+        let (helpers, memory) =
+            (HelperThreadMode::Threads { syncs_max: STANDALONE_SYNCS_MAX }, StoreMemory::MAX);
         Ok(Self::open_with(disk, dir, segment_bytes, helpers, memory, Restart::default(), |_| {
             Ok(None)
         })?
@@ -151,8 +153,10 @@ impl SegmentEngine {
         let path_of = |id| path(&segments_dir, id);
         let prepare =
             |target: ReplayTarget| target.prepare(&*disk, segment_bytes, listed(target.id)?);
-        let (journal, finding) =
-            Journal::open(Arc::clone(&disk), dir, segment_bytes, path_of, prepare, restart)?;
+        let syncs_max = helpers.syncs_max();
+        let size = JournalSize::new(segment_bytes, memory);
+        let journal = Journal::new(Arc::clone(&disk), dir, size, syncs_max);
+        let finding = journal.open(path_of, prepare, restart)?;
         let spares = Spares::start(Arc::clone(&disk), dir, segment_bytes, helpers)?;
         disk.sync_dir(dir)?;
         // A killed process may have left the entries of group directories only in the page cache.
@@ -160,9 +164,6 @@ impl SegmentEngine {
         disk.sync_dir(&segments_dir)?;
         let indexes = StoredIndexes::new(Arc::clone(&disk), dir);
         indexes.remove_orphans(&segments_dir);
-        let has_threads = helpers == HelperThreadMode::Threads;
-        let pool = has_threads.then(SyncPool::start).transpose()?;
-        let writeback = has_threads.then(Writeback::start).transpose()?;
         let engine = Self {
             disk,
             segments_dir,
@@ -173,8 +174,7 @@ impl SegmentEngine {
             indexes,
             spares,
             journal,
-            pool,
-            writeback,
+            syncs_max,
         };
         Ok((engine, finding))
     }
@@ -259,12 +259,32 @@ impl SegmentEngine {
         }
     }
 
+    fn write_frames(
+        &self,
+        segment: SegmentId,
+        frames: &[Frame],
+        batches: Batches,
+    ) -> io::Result<()> {
+        match self.slot(segment)? {
+            SegmentSlot::Active(active) => active.write(frames, batches),
+            SegmentSlot::Sealed(sealed) => {
+                let path = sealed.path.display();
+                let message = format!("{path}: the segment is sealed and accepts no writes");
+                Err(io::Error::new(io::ErrorKind::InvalidInput, message))
+            }
+        }
+    }
+
+    /// Returns the files of the segments that have not been removed since they were written.
+    fn dirty_files(&self, dirty: &[SegmentId]) -> io::Result<Vec<Arc<SegmentFile>>> {
+        dirty.iter().filter_map(|id| none_if_missing(self.segment_file(*id)).transpose()).collect()
+    }
+
     /// Syncs each file through the descriptor that wrote it.
     fn sync(&self, files: &[Arc<SegmentFile>]) -> io::Result<()> {
-        match (plan_barrier(files.len(), false), &self.pool) {
-            (Barrier::Parallel, Some(pool)) => pool.sync(files),
-            _ => files.iter().try_for_each(|file| file.sync()),
-        }
+        sync_each(files, self.syncs_max, |file| {
+            file.sync().map(|()| self.journal.mark_synced(file))
+        })
     }
 
     /// Makes a segment the group's active one and seals the one before it.
@@ -399,11 +419,10 @@ impl SegmentEngine {
 
     /// Recycles the file of a removed segment, or discards it if it is still being read or is
     /// poisoned.
-    fn retire_file(&self, path: &Path, file: Arc<SegmentFile>) -> io::Result<()> {
-        match Arc::into_inner(file) {
+    fn retire_file(&self, path: &Path, file: Arc<SegmentFile>) -> io::Result<Option<Spare>> {
+        match Arc::into_inner(file).filter(|file| file.check_health().is_ok()) {
             // A file that still has a reader, or whose state is unknown, must not be overwritten.
-            None => self.spares.discard(path),
-            Some(file) if file.check_health().is_err() => self.spares.discard(path),
+            None => self.spares.discard(path).map(|()| None),
             Some(file) => self.spares.recycle(path, file.file),
         }
     }
@@ -526,41 +545,37 @@ impl Engine for SegmentEngine {
     }
 
     fn write(&self, segment: SegmentId, frames: &[Frame]) -> io::Result<()> {
-        match self.slot(segment)? {
-            SegmentSlot::Active(active) => {
-                // Checking before the write spares the logs whose writes are each followed by a
-                // barrier.
-                if let Some(writeback) = &self.writeback {
-                    writeback.start_if_due(active.file());
-                }
-                active.write(frames)
-            }
-            SegmentSlot::Sealed(sealed) => {
-                let message = format!(
-                    "{}: the segment is sealed and accepts no writes",
-                    sealed.path.display()
-                );
-                Err(io::Error::new(io::ErrorKind::InvalidInput, message))
-            }
-        }
+        self.write_frames(segment, frames, Batches::Unverified)
+    }
+
+    fn write_verified(&self, segment: SegmentId, frames: &[Frame]) -> io::Result<()> {
+        self.write_frames(segment, frames, Batches::Verified)
     }
 
     fn barrier(&self, dirty: &[SegmentId]) -> io::Result<()> {
-        let mut files = Vec::with_capacity(dirty.len());
-        for segment in dirty {
-            match self.segment_file(*segment) {
-                Ok(file) => files.push(file),
-                // The segment was removed after it was written.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(error),
-            }
-        }
-        if files.is_empty() || self.journal.try_commit(&files, |files| self.sync(files))? {
+        self.shared_barrier(dirty)?;
+        while self.upkeep() {}
+        Ok(())
+    }
+
+    fn shared_barrier(&self, dirty: &[SegmentId]) -> io::Result<()> {
+        let files = self.dirty_files(dirty)?;
+        if files.is_empty() || self.journal.try_commit(&files)? {
             return Ok(());
         }
-        self.sync(&files)?;
-        self.journal.mark_synced(&files, |files| self.sync(files));
-        Ok(())
+        self.sync(&files)
+    }
+
+    fn direct_barrier(&self, dirty: &[SegmentId]) -> io::Result<()> {
+        self.sync(&self.dirty_files(dirty)?)
+    }
+
+    fn needs_upkeep(&self) -> bool {
+        self.journal.is_lap_closed()
+    }
+
+    fn upkeep(&self) -> bool {
+        self.journal.advance_closed_lap()
     }
 
     fn cut(&self, segment: SegmentId, last: Option<Index>) -> io::Result<()> {
@@ -594,7 +609,7 @@ impl Engine for SegmentEngine {
     }
 
     fn remove(&self, segment: SegmentId) -> io::Result<()> {
-        self.journal.forget(|id| id == segment);
+        let _removal = self.journal.forget(|id| id == segment);
         let slot = self.slots_mut().remove(&segment);
         let open = self.sealed_files.forget(segment);
         self.indexes.remove(segment);
@@ -608,14 +623,23 @@ impl Engine for SegmentEngine {
             (_, Some(file)) => self.retire_file(&path, file),
             (_, None) => self.disk.open(&path).and_then(|file| self.spares.recycle(&path, file)),
         };
-        none_if_missing(retired)?;
+        let spare = none_if_missing(retired)?.flatten();
         drop(self.disk.remove(&self.set_aside_path(segment)));
         // An earlier attempt may have moved the file and failed to sync the directory.
-        none_if_missing(self.disk.sync_dir(&self.group_dir(segment.group))).map(drop)
+        let synced = none_if_missing(self.disk.sync_dir(&self.group_dir(segment.group)));
+        if let Some(spare) = spare {
+            // The next start removes a spare that remains.
+            drop(if synced.is_ok() {
+                self.spares.put(spare)
+            } else {
+                self.spares.discard(&spare.path)
+            });
+        }
+        synced.map(drop)
     }
 
     fn remove_group(&self, group: GroupId) -> io::Result<()> {
-        self.journal.forget(|id| id.group == group);
+        let _removal = self.journal.forget(|id| id.group == group);
         self.slots_mut().retain(|id, _| {
             if id.group == group {
                 self.sealed_files.forget(*id);
@@ -740,7 +764,7 @@ impl Engine for SegmentEngine {
     }
 
     fn close(&self) -> io::Result<()> {
-        self.journal.end_lap(|files| self.sync(files))
+        self.journal.end_lap()
     }
 
     fn shrink(&self) {

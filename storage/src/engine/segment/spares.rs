@@ -44,10 +44,19 @@ const FREE_PER_TRASH_BYTE_MIN: u64 = 4;
 /// Specifies which threads create spare files, empty the trash and run parallel syncs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum HelperThreadMode {
-    /// The engine's own background threads do the work.
-    Threads,
+    /// The engine's own threads do the work, with up to `syncs_max` syncs at a time.
+    Threads { syncs_max: usize },
     /// The calling thread does the work synchronously, so nothing runs in the background.
     None,
+}
+
+impl HelperThreadMode {
+    pub(super) fn syncs_max(self) -> usize {
+        match self {
+            Self::Threads { syncs_max } => syncs_max,
+            Self::None => 1,
+        }
+    }
 }
 
 /// A segment-sized file that is not assigned to a segment.
@@ -119,7 +128,7 @@ impl Spares {
         shared.schedule(Job::CreateSpares);
         shared.schedule(Job::EmptyTrash);
         let helper = match helpers {
-            HelperThreadMode::Threads => {
+            HelperThreadMode::Threads { .. } => {
                 let helper_shared = Arc::clone(&shared);
                 let builder = Builder::new().name("segment-spares".into());
                 Some(builder.spawn(move || helper_shared.run_helper())?)
@@ -143,21 +152,37 @@ impl Spares {
         Ok(Spare { path, file })
     }
 
-    /// Recycles the unused file at `path` as a spare. Moves it to the trash instead if the pool is
-    /// full, the disk is low on space, or the file has hard links or the wrong size.
-    pub(super) fn recycle(&self, path: &Path, file: Arc<dyn DiskFile>) -> io::Result<()> {
+    /// Turns the unused file at `path` into a spare for [`Spares::put`]. Moves it to the trash
+    /// instead if the pool is full, the disk is low on space, or the file has hard links or the
+    /// wrong size.
+    pub(super) fn recycle(
+        &self,
+        path: &Path,
+        file: Arc<dyn DiskFile>,
+    ) -> io::Result<Option<Spare>> {
         let space = self.shared.disk.room(&self.shared.spare_dir)?;
         if self.shared.lock().ready.len() >= SPARE_SEGMENTS_MAX
             || file.has_other_names()?
             || file.len()? != self.shared.segment_bytes
             || space.free / RECYCLE_FREE_SEGMENTS_MIN < self.shared.segment_bytes
         {
-            return self.discard(path);
+            return self.discard(path).map(|()| None);
         }
         let spare_path = self.shared.spare_dir.join(self.shared.next_name());
         self.shared.disk.rename(path, &spare_path)?;
-        self.shared.lock().ready.push(Spare { path: spare_path, file });
-        Ok(())
+        Ok(Some(Spare { path: spare_path, file }))
+    }
+
+    /// Adds a recycled file to the pool. Its old name must be gone durably, because another log may
+    /// overwrite it at once.
+    pub(super) fn put(&self, spare: Spare) -> io::Result<()> {
+        let mut pool = self.shared.lock();
+        if pool.ready.len() < SPARE_SEGMENTS_MAX {
+            pool.ready.push(spare);
+            return Ok(());
+        }
+        drop(pool);
+        self.discard(&spare.path)
     }
 
     /// Moves a file or a directory of files into the trash; the helper removes it.
@@ -240,7 +265,7 @@ impl SparesShared {
 
     fn schedule(&self, job: Job) {
         match self.helpers {
-            HelperThreadMode::Threads => {
+            HelperThreadMode::Threads { .. } => {
                 self.lock().jobs.insert(job);
                 self.wake.notify_one();
             }
@@ -321,7 +346,7 @@ impl SparesShared {
     /// between the steps.
     fn files_to_truncate(&self, path: &Path) -> Vec<PathBuf> {
         match self.helpers {
-            HelperThreadMode::Threads => {
+            HelperThreadMode::Threads { .. } => {
                 self.disk.list(path).unwrap_or_else(|_| vec![path.to_path_buf()])
             }
             HelperThreadMode::None => Vec::new(),
@@ -388,9 +413,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let content = vec![7; 3 << 20];
         let path = |name| dir.path().join(name);
-        let spares =
-            Spares::start(Arc::new(RealDisk), dir.path(), 3 << 20, HelperThreadMode::Threads);
-        let spares = spares.unwrap();
+        let helpers = HelperThreadMode::Threads { syncs_max: 1 };
+        let spares = Spares::start(Arc::new(RealDisk), dir.path(), 3 << 20, helpers).unwrap();
         fs::write(path("alone"), &content).unwrap();
         fs::write(path("linked"), &content).unwrap();
         fs::hard_link(path("linked"), path("backup")).unwrap();

@@ -255,3 +255,20 @@ fn read_all(read: impl Fn(Index) -> Vec<StoredEntry>) -> Vec<StoredEntry> {
         all.extend(chunk);
     }
 }
+
+/// Replaces `to` with a recursive copy of `from`.
+pub fn copy_dir(from: &Path, to: &Path) {
+    if to.exists() {
+        std::fs::remove_dir_all(to).unwrap();
+    }
+    std::fs::create_dir_all(to).unwrap();
+    for entry in std::fs::read_dir(from).unwrap() {
+        let entry = entry.unwrap().path();
+        let target = to.join(entry.file_name().unwrap());
+        if entry.is_dir() {
+            copy_dir(&entry, &target);
+        } else {
+            std::fs::copy(&entry, &target).unwrap();
+        }
+    }
+}

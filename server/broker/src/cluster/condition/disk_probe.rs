@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 /// The longest time between the starts of two probes of an idle disk that responds.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// The interval at which a confirmation checks the commit thread.
+/// The interval at which a confirmation checks the commit threads.
 const COMMIT_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Default)]
@@ -54,7 +54,7 @@ impl DiskProbe {
         (probes.started > probes.finished).then_some(probes.started)
     }
 
-    /// Returns whether a probe that began after this call succeeded, once the commit thread has
+    /// Returns whether a probe that began after this call succeeded, once the commit threads have
     /// advanced too. Does not return while the disk stalls.
     pub(super) async fn confirm(&self, store: &Store) -> bool {
         let mut probes = self.probes.subscribe();

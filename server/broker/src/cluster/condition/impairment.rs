@@ -47,7 +47,7 @@ pub(super) struct Delays {
 /// The samples from which [`Delays`] are computed, newest first.
 #[derive(Debug, Default)]
 pub(super) struct DelayWindow {
-    /// The current waits of the commit thread and of the probe.
+    /// The current waits of the commit threads and of the probe.
     waits: [Duration; 2],
     disk: VecDeque<Duration>,
     cpu: VecDeque<Duration>,

@@ -9,10 +9,12 @@
 //! ```text
 //!   write ──▶ segment files, in the page cache
 //!   barrier ─▶ few bytes: the journal, one sync        many bytes: a sync of each file
-//!   full ────▶ a sync of each file that is in the journal, then the next lap
+//!   full ────▶ closed: in the background, a sync of each file in the journal, then the next lap
 //!   open ────▶ the journal is replayed into the segment files, then the next lap
 //!   close ───▶ as when it is full, so that damage to the journal of a stopped node costs nothing
 //! ```
+//!
+//! A closed lap takes no bytes, so barriers sync their files meanwhile and never wait for it.
 //!
 //! Code that modifies bytes that may be in the journal, as opposed to appending, must first settle
 //! the segment. Settling syncs the file and ensures that its earlier journal records are never
@@ -20,7 +22,12 @@
 
 mod lap;
 mod record;
+mod size;
 
+pub(super) use size::JournalSize;
+pub(crate) use size::{JournalLimits, is_worth_journaling};
+
+use super::barrier::sync_each;
 use super::file::SegmentFile;
 use super::frame::{ChecksumSeed, to_u64, to_usize};
 use super::header::{FileHeader, FileHeaderOutcome};
@@ -32,9 +39,9 @@ use crate::engine::{KnownSegmentState, SegmentId};
 use crate::finding::{Finding, LastStop, Restart};
 use crate::{Fault, fault, planted};
 use lap::Lap;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use record::{
-    JournalEntryKind, JournalHeader, JournalRecordBuilder, JournalSegmentEntry, Mark, PAGE_BYTES,
+    JournalEntryKind, JournalHeader, JournalRecordBuilder, JournalSegmentEntry, Mark,
     RECORDS_POSITION, corrupt_journal, record_bytes,
 };
 use std::collections::BTreeMap;
@@ -43,36 +50,24 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The maximum size of the journal, which is otherwise as large as a segment.
-const BYTES_MAX: u64 = 8 << 20;
-/// The minimum size of the journal.
-const BYTES_MIN: u64 = 64 << 10;
-/// The most bytes that a barrier of a few files copies to the journal. Above this, writing them
-/// twice costs more than syncing each file.
-const JOURNALED_BYTES_MAX: u64 = 256 << 10;
-/// The largest average number of bytes per file that one barrier copies to the journal.
-const BYTES_PER_FILE_MAX: u64 = 64 << 10;
-/// Up to this average number of bytes per file, a barrier uses the journal whatever its total size,
-/// because it saves one sync per file.
-const SMALL_BYTES_PER_FILE: u64 = 16 << 10;
-/// The space that barriers leave free, so that segments can still be settled when the journal is
-/// full.
-const RESERVED_BYTES: u64 = 4 * PAGE_BYTES;
 /// The number of records after which the mark is updated, which costs one more page.
 const RECORDS_PER_MARK: u64 = 16;
 
-/// Returns whether copying `bytes` to the journal is cheaper than syncing `files` files.
-fn is_worth_journaling(files: u64, bytes: u64) -> bool {
-    bytes <= files.saturating_mul(SMALL_BYTES_PER_FILE)
-        || bytes <= JOURNALED_BYTES_MAX.min(files.saturating_mul(BYTES_PER_FILE_MAX))
-}
-
-/// The journal of an engine.
+/// The journal of an engine. Its locks are acquired in the order of the fields.
 pub(super) struct Journal {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    capacity: u64,
+    size: JournalSize,
+    syncs_max: usize,
+    /// Held while files are synced to end a lap, so that the lap cannot change meanwhile.
+    ending: Mutex<()>,
+    /// Shared while a segment is removed. Until that is durable, a power loss can bring the file
+    /// back, so the lap that holds its writes must not end.
+    removals: RwLock<()>,
+    /// Held during I/O on the journal.
     state: Mutex<State>,
+    /// Never held during I/O, because every sync of a segment takes it.
+    contents: Mutex<Contents>,
 }
 
 #[derive(Default)]
@@ -83,38 +78,57 @@ struct State {
     file_bytes: u64,
     lap: u64,
     salt: u64,
-    /// Whether the header of the next lap may be on disk although its sync failed. A replay would
-    /// then ignore this lap, so it takes no more bytes.
-    is_lap_superseded: bool,
-    /// Whether the log has reported that this lap cannot end. Every barrier tries again.
-    is_stuck_reported: bool,
     /// The file position of the next record.
     position: u64,
     /// The number of the next record.
     next_number: u64,
     /// The number of the last durable record, plus one.
     durable_end: u64,
+}
+
+/// What the current lap holds.
+#[derive(Default)]
+struct Contents {
     /// The segments that have bytes in this lap. Each holds its file until the file itself has been
     /// synced.
     segments: BTreeMap<SegmentId, Option<Arc<SegmentFile>>>,
+    /// Whether the lap takes no more bytes. It stays closed if the header of the next lap fails,
+    /// because that header may be on disk, and a replay would then ignore this lap.
+    is_closed: bool,
+    /// Whether the log has reported that this lap cannot end. Every barrier tries again.
+    is_stuck_reported: bool,
 }
 
 impl Journal {
-    /// Opens the journal in an engine's directory, and replays its records into the segments.
-    pub(super) fn open(
+    pub(super) fn new(
         disk: Arc<dyn Disk>,
         dir: &Path,
-        segment_bytes: u64,
+        size: JournalSize,
+        syncs_max: usize,
+    ) -> Self {
+        Self {
+            disk,
+            dir: dir.to_owned(),
+            size,
+            syncs_max,
+            ending: Mutex::default(),
+            removals: RwLock::default(),
+            state: Mutex::default(),
+            contents: Mutex::default(),
+        }
+    }
+
+    /// Replays the journal's records into the segments, and starts a lap.
+    pub(super) fn open(
+        &self,
         path_of: impl Fn(SegmentId) -> PathBuf,
         prepare: impl Fn(ReplayTarget) -> io::Result<()>,
         restart: Restart,
-    ) -> io::Result<(Self, Option<Finding>)> {
-        let bytes = segment_bytes.clamp(BYTES_MIN, BYTES_MAX);
-        let journal = Self { disk, dir: dir.to_owned(), capacity: bytes, state: Mutex::default() };
+    ) -> io::Result<Option<Finding>> {
         let finding =
-            journal.replay(path_of, prepare, restart).map_err(|error| journal.with_path(&error))?;
-        journal.ensure_file(&mut journal.state.lock());
-        Ok((journal, finding))
+            self.replay(path_of, prepare, restart).map_err(|error| self.with_path(&error))?;
+        self.ensure_file(&mut self.state.lock());
+        Ok(finding)
     }
 
     fn path(&self) -> PathBuf {
@@ -181,7 +195,7 @@ impl Journal {
         let mut state = self.state.lock();
         state.lap = header.map_or(0, |header| header.lap);
         state.file = Some(file);
-        state.next_lap(self.capacity)?;
+        state.next_lap(self.size.file_bytes)?;
         Ok(finding)
     }
 
@@ -192,55 +206,33 @@ impl Journal {
         }
     }
 
-    /// Syncs the segments that have bytes in this lap, and starts an empty one.
-    pub(super) fn end_lap(
-        &self,
-        sync: impl Fn(&[Arc<SegmentFile>]) -> io::Result<()>,
-    ) -> io::Result<()> {
-        let mut state = self.state.lock();
-        if state.next_number == 0 {
-            return Ok(());
-        }
-        sync(&state.segments.values().flatten().cloned().collect::<Vec<_>>())?;
-        state.next_lap(self.capacity).map_err(|error| self.with_path(&error))
-    }
-
-    /// Makes the unsynced bytes of `files` durable through the journal, if they are small enough,
-    /// and returns whether it did. `sync` is used to sync the segment files if the journal fills
-    /// up.
-    pub(super) fn try_commit(
-        &self,
-        files: &[Arc<SegmentFile>],
-        sync: impl Fn(&[Arc<SegmentFile>]) -> io::Result<()>,
-    ) -> io::Result<bool> {
+    /// Makes the unsynced bytes of `files` durable through the journal, if they are small enough
+    /// and the lap is open, and returns whether it did.
+    pub(super) fn try_commit(&self, files: &[Arc<SegmentFile>]) -> io::Result<bool> {
         let ranges: Vec<_> = files.iter().map(|file| (file, file.unsynced())).collect();
         let total: u64 = ranges.iter().map(|(_, range)| range.end - range.start).sum();
-        let count = u64::try_from(files.len()).unwrap_or(u64::MAX);
-        let needed = record_bytes(files.len(), total);
-        if !is_worth_journaling(count, total) {
+        // The lock may be held for the end of a closed lap.
+        if !is_worth_journaling(files.len(), total) || self.is_lap_closed() {
             return Ok(false);
         }
         files.iter().try_for_each(|file| file.check_health())?;
         let mut state = self.state.lock();
         if !self.ensure_file(&mut state)
-            || state.is_lap_superseded
-            || state.position + needed + RESERVED_BYTES > self.capacity
+            || !self.size.has_room(state.position, record_bytes(files.len(), total), files.len())
+            || !self.register(files)
         {
             return Ok(false);
         }
-        for file in files {
-            // Register the file before writing, because a record may survive a crash even if its
-            // sync fails.
-            state.segments.insert(file.id, Some(Arc::clone(file)));
-        }
-        match state.write_ranges(&ranges) {
+        let written = state.write_ranges(&ranges);
+        self.close_if_full(&state);
+        match written {
             Ok(()) => {}
             // The journal is sparse until it has been filled once, so it can run out of space. The
             // segment files already have space for these bytes, so sync them instead.
             Err(error) if Fault::of(&error) == Fault::NoSpace => return Ok(false),
             Err(error) => {
                 for file in files {
-                    file.poison();
+                    file.poison(&error);
                 }
                 return Err(self.with_path(&error));
             }
@@ -248,8 +240,22 @@ impl Journal {
         for (file, range) in &ranges {
             file.mark_synced(range.end);
         }
-        self.restart_if_full(&mut state, sync);
         Ok(true)
+    }
+
+    /// Adds files to the lap, unless it is closed. This precedes their record, which may survive a
+    /// crash even if its sync fails.
+    fn register(&self, files: &[Arc<SegmentFile>]) -> bool {
+        let mut contents = self.contents.lock();
+        if !contents.is_closed {
+            contents.segments.extend(files.iter().map(|file| (file.id, Some(Arc::clone(file)))));
+        }
+        !contents.is_closed
+    }
+
+    fn close_if_full(&self, state: &State) {
+        let mut contents = self.contents.lock();
+        contents.is_closed |= self.size.is_lap_full(state.position, contents.segments.len());
     }
 
     /// Creates the journal file if it does not exist, and returns whether it exists afterwards.
@@ -260,7 +266,7 @@ impl Journal {
         }
         let created = self.disk.create(&self.path()).and_then(|file| {
             state.file = Some(file);
-            state.next_lap(self.capacity)?;
+            state.next_lap(self.size.file_bytes)?;
             self.disk.sync_dir(&self.dir)
         });
         if let Err(error) = &created {
@@ -272,85 +278,116 @@ impl Journal {
         created.is_ok()
     }
 
-    /// Starts a new lap if the next barrier might not fit. This fails while any journaled file
-    /// cannot be synced, because the journal holds the only durable copy of that file's bytes.
-    fn restart_if_full(
-        &self,
-        state: &mut State,
-        sync: impl Fn(&[Arc<SegmentFile>]) -> io::Result<()>,
-    ) {
-        if state.file.is_none()
-            || state.position + self.capacity / 4 + RESERVED_BYTES <= self.capacity
+    pub(super) fn is_lap_closed(&self) -> bool {
+        self.contents.lock().is_closed
+    }
+
+    /// Takes one step towards the end of a closed lap, and returns whether another can follow.
+    pub(super) fn advance_closed_lap(&self) -> bool {
+        self.end_lap_step().unwrap_or_else(|error| {
+            if !std::mem::replace(&mut self.contents.lock().is_stuck_reported, true) {
+                tracing::warn!(%error, "cannot restart the journal; files are synced individually");
+            }
+            false
+        })
+    }
+
+    /// Syncs the segments that have bytes in this lap, and starts an empty one.
+    pub(super) fn end_lap(&self) -> io::Result<()> {
         {
-            return;
+            // A barrier holds this lock from the registration of its files to its record.
+            let state = self.state.lock();
+            self.contents.lock().is_closed |= state.next_number > 0;
         }
-        let mut files: Vec<_> = state.segments.values().flatten().cloned().collect();
+        while self.end_lap_step()? {}
+        Ok(())
+    }
+
+    /// Syncs the files of a closed lap and returns true, or starts the next lap if none is left.
+    /// This fails while any file cannot be synced, because the journal holds the only durable copy
+    /// of that file's bytes.
+    fn end_lap_step(&self) -> io::Result<bool> {
+        let _only_step = self.ending.lock();
+        if !self.is_lap_closed() {
+            return Ok(false);
+        }
+        let mut files: Vec<_> = {
+            let _no_removal = self.removals.write();
+            self.contents.lock().segments.values().flatten().cloned().collect()
+        };
         if planted!(JournalReusedEarly) {
             files.clear();
         }
-        if let Err(error) = sync(&files).and_then(|()| state.next_lap(self.capacity))
-            && !std::mem::replace(&mut state.is_stuck_reported, true)
-        {
-            tracing::warn!(%error, "cannot restart the journal; files are synced individually");
+        if !files.is_empty() {
+            let sync = |file: &Arc<SegmentFile>| file.write_back().map(|()| self.mark_synced(file));
+            return sync_each(&files, self.syncs_max, sync).map(|()| true);
+        }
+        let mut state = self.state.lock();
+        state.next_lap(self.size.file_bytes).map_err(|error| self.with_path(&error))?;
+        *self.contents.lock() = Contents::default();
+        Ok(false)
+    }
+
+    /// Records that a sync of `file` has covered all its journaled bytes.
+    pub(super) fn mark_synced(&self, file: &Arc<SegmentFile>) {
+        // Keep the segment's entry, because its journal records would still be replayed.
+        if let Some(entry) = self.contents.lock().segments.get_mut(&file.id) {
+            entry.take_if(|entry| Arc::ptr_eq(entry, file));
         }
     }
 
-    /// Records that `files` were fully synced.
-    pub(super) fn mark_synced(
-        &self,
-        files: &[Arc<SegmentFile>],
-        sync: impl Fn(&[Arc<SegmentFile>]) -> io::Result<()>,
-    ) {
-        let mut state = self.state.lock();
-        for file in files {
-            // Keep the segment's entry, because its journal records would still be replayed.
-            if let Some(entry) = state.segments.get_mut(&file.id) {
-                entry.take_if(|entry| Arc::ptr_eq(entry, file));
-            }
-        }
-        self.restart_if_full(&mut state, sync);
+    fn has_records_of(&self, segment: SegmentId) -> bool {
+        self.contents.lock().segments.contains_key(&segment)
     }
 
     /// Syncs the file and marks its journal records as obsolete, so that they are never replayed.
     /// Call it before modifying existing bytes of the file.
     pub(super) fn settle(&self, file: &SegmentFile) -> io::Result<()> {
-        let mut state = self.state.lock();
-        if !state.segments.contains_key(&file.id) {
+        if !self.has_records_of(file.id) {
             return Ok(());
         }
         file.sync()?;
-        self.write_settled(&mut state, file.id, file.seed)
+        self.write_settled(file.id, file.seed)
     }
 
-    fn write_settled(
-        &self,
-        state: &mut State,
-        segment: SegmentId,
-        seed: ChecksumSeed,
-    ) -> io::Result<()> {
-        if state.position + PAGE_BYTES > self.capacity {
-            return Err(
-                self.with_path(&corrupt_journal("it is full, and a file in it cannot be synced"))
-            );
+    /// Marks the records of a segment whose file has all of them durably.
+    fn write_settled(&self, segment: SegmentId, seed: ChecksumSeed) -> io::Result<()> {
+        let mut state = self.state.lock();
+        match self.contents.lock().segments.get_mut(&segment) {
+            Some(file) => *file = None,
+            // The lap has ended in the meantime.
+            None => return Ok(()),
+        }
+        if !self.size.has_reserved_room(state.position) {
+            drop(state);
+            // The end of the lap makes all its records obsolete.
+            return self.end_lap().map_err(|error| {
+                let reason = format!("it is full, and a file in it cannot be synced: {error}");
+                self.with_path(&corrupt_journal(&reason))
+            });
         }
         let entry = JournalSegmentEntry { segment, seed, kind: JournalEntryKind::Settled };
         let record =
             JournalRecordBuilder::new(state.lap, state.next_number, state.durable_end, &[entry]);
-        state.write(record).map_err(|error| self.with_path(&error))?;
-        state.segments.remove(&segment);
+        let written = state.write(record);
+        self.close_if_full(&state);
+        written.map_err(|error| self.with_path(&error))?;
+        self.contents.lock().segments.remove(&segment);
         Ok(())
     }
 
     /// Replays a segment's journal records into its file before the segment is recovered. After a
     /// failed sync, the journal may hold the only copy.
     pub(super) fn recover(&self, segment: SegmentId, file: &dyn DiskFile) -> io::Result<()> {
-        let mut state = self.state.lock();
-        let (true, Some(journal)) = (state.segments.contains_key(&segment), state.file.clone())
-        else {
+        if !self.has_records_of(segment) {
             return Ok(());
+        }
+        let lap = {
+            let state = self.state.lock();
+            let Some(journal) = &state.file else { return Ok(()) };
+            let journal_header = JournalHeader { lap: state.lap, salt: state.salt };
+            Lap::read(&mut read_all(&**journal)?, journal_header, &|_, _, _| ())
         };
-        let journal_header = JournalHeader { lap: state.lap, salt: state.salt };
-        let lap = Lap::read(&mut read_all(&*journal)?, journal_header, &|_, _, _| ());
         if let Some(reason) = &lap.loss {
             return Err(corrupt_journal(reason));
         }
@@ -358,7 +395,7 @@ impl Journal {
         let FileHeaderOutcome::Header(header) = FileHeader::read(file)? else { return Ok(()) };
         let seed = ChecksumSeed::from_salt(header.salt);
         restore(file, seed, &writes)?;
-        self.write_settled(&mut state, segment, seed)
+        self.write_settled(segment, seed)
     }
 
     pub(super) fn exists(&self) -> bool {
@@ -371,9 +408,12 @@ impl Journal {
         usize::from(self.state.try_lock().is_none_or(|state| state.file.is_some()))
     }
 
-    /// Releases the files of the segments for which `removed` returns true.
-    pub(super) fn forget(&self, removed: impl Fn(SegmentId) -> bool) {
-        self.state.lock().segments.retain(|segment, _| !removed(*segment));
+    /// Releases the files of the segments for which `removed` returns true. Hold the result until
+    /// their removal is durable.
+    pub(super) fn forget(&self, removed: impl Fn(SegmentId) -> bool) -> RwLockReadGuard<'_, ()> {
+        let removal = self.removals.read();
+        self.contents.lock().segments.retain(|segment, _| !removed(*segment));
+        removal
     }
 }
 
@@ -391,7 +431,6 @@ impl State {
             file.set_len(capacity)?;
             self.file_bytes = capacity;
         }
-        self.is_lap_superseded = true;
         let write =
             |position, bytes: &[u8]| file.write_all_at(position, &mut [IoSlice::new(bytes)]);
         write(JournalHeader::position(header.lap), &header.encode())?;
@@ -401,12 +440,9 @@ impl State {
         file.sync_data()?;
         self.lap = header.lap;
         self.salt = header.salt;
-        self.is_lap_superseded = false;
-        self.is_stuck_reported = false;
         self.position = RECORDS_POSITION;
         self.next_number = 0;
         self.durable_end = 0;
-        self.segments.clear();
         Ok(())
     }
 
