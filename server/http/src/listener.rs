@@ -6,7 +6,7 @@ use super::connection::delivery::{DeliveryTracker, TrackedSocket};
 use super::connection::line_endings::HeaderScanFindings;
 use super::connection::socket::{Socket, SocketLimits};
 use super::limits::Limits;
-use super::middleware::guard::{BareLineFeedMarker, ConnectionRequestLimit};
+use super::middleware::guard::BareLineFeedMarker;
 use super::state::HttpState;
 use axum::Router;
 use axum::extract::Request;
@@ -174,13 +174,18 @@ async fn serve_requests(
         .and_then(|(certificate, tls)| Identity::of_certificate(tls, certificate));
     let is_tls = stream.is_encrypted();
     let chain = Arc::new(Chain::of(stream.chain()));
-    let connection_info =
-        ConnectionInfo { ip: peer.ip().to_canonical(), certificate_identity, chain, is_tls };
     let findings = Arc::new(HeaderScanFindings::default());
     let socket = Socket::new(stream, SocketLimits::from(limits), Arc::clone(&findings));
     let stalled = until_stalled(state, caller.clone(), Arc::clone(&socket.written));
-    let request_limit =
-        ConnectionRequestLimit(Arc::new(Semaphore::new(limits.requests_per_connection_max)));
+    let connection_info = Arc::new(ConnectionInfo {
+        ip: peer.ip().to_canonical(),
+        certificate_identity,
+        chain,
+        is_tls,
+        caller,
+        tracker: tracker.clone(),
+        request_permits: Arc::new(Semaphore::new(limits.requests_per_connection_max)),
+    });
     let requests = AtomicU64::new(0);
     let stopping = state.stopping.clone();
     let service = hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
@@ -188,11 +193,8 @@ async fn serve_requests(
         if request.version() < Version::HTTP_2 && findings.is_malformed(number) {
             request.extensions_mut().insert(BareLineFeedMarker);
         }
-        request.extensions_mut().insert(request_limit.clone());
-        request.extensions_mut().insert(caller.clone());
-        request.extensions_mut().insert(connection_info.clone());
+        request.extensions_mut().insert(Arc::clone(&connection_info));
         normalize_path(request.uri_mut());
-        request.extensions_mut().insert(tracker.clone());
         tracker.on_request(request.version());
         let tracker = tracker.clone();
         let method = request.method().clone();

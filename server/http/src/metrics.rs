@@ -41,7 +41,7 @@ struct RequestDurationLabels {
     /// method names.
     method: &'static str,
     /// The status class, such as `2xx`.
-    status: String,
+    status: &'static str,
 }
 
 /// A guard that increments a gauge until it is dropped.
@@ -147,7 +147,7 @@ impl HttpMetrics {
         let labels = RequestDurationLabels {
             route: route.to_owned(),
             method: method_label(method),
-            status: format!("{}xx", status / 100),
+            status: status_label(status),
         };
         self.requests.get_or_create(&labels).observe(elapsed.as_secs_f64());
     }
@@ -179,6 +179,16 @@ impl HttpMetrics {
         let mut output = String::new();
         text::encode(&mut output, &self.registry)?;
         Ok(output)
+    }
+}
+
+fn status_label(status: u16) -> &'static str {
+    match status / 100 {
+        1 => "1xx",
+        2 => "2xx",
+        3 => "3xx",
+        4 => "4xx",
+        _ => "5xx",
     }
 }
 

@@ -248,8 +248,9 @@ fn request_id(headers: &HeaderMap) -> HeaderValue {
     });
     supplied.cloned().unwrap_or_else(|| {
         // `Uuid::new_v4` makes a system call.
-        let id = uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string();
-        HeaderValue::from_str(&id).expect("a UUID is visible ASCII")
+        let id = uuid::Builder::from_random_bytes(rand::random()).into_uuid();
+        HeaderValue::from_str(id.hyphenated().encode_lower(&mut uuid::Uuid::encode_buffer()))
+            .expect("a UUID is visible ASCII")
     })
 }
 

@@ -1,5 +1,6 @@
 //! The state that all handlers share: the broker, the limits, and the counters that enforce them.
 
+use super::connection::attributes::ConnectionInfo;
 use super::console::Console;
 use super::decoding::SchemaDecoder;
 use super::host::HostPolicy;
@@ -13,9 +14,9 @@ use axum::http::request::Parts;
 use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method};
 use raft::NodeId;
 use server_broker::{Broker, LogEnds, LoginPolicy};
+use server_core::client_limits::Callers;
 use server_core::client_limits::DecompressionLimiter;
 use server_core::client_limits::{Budget, ConcurrencyLimit, ConcurrencyPermit, MemoryPool};
-use server_core::client_limits::{Caller, Callers};
 use server_core::error::{Error, ErrorKind};
 use server_core::security::Tls;
 use server_core::tasks::Tasks;
@@ -136,7 +137,7 @@ impl HttpState {
             || request.uri().path().ends_with("/receive");
         let node_limit = if is_read { &self.read_limit } else { &self.request_limit };
         let address_limit =
-            request.extensions().get::<Caller>().map(|caller| caller.request_limit(is_read));
+            ConnectionInfo::of(request.extensions()).map(|it| it.caller.request_limit(is_read));
         ConcurrencyPermit::try_acquire(address_limit.into_iter().chain([node_limit]))
     }
 
@@ -149,17 +150,17 @@ impl HttpState {
 
     /// Returns the memory budget for a request's body.
     pub(super) fn request_budget(&self, extensions: &Extensions) -> Budget {
-        extensions.get::<Caller>().map_or_else(
+        ConnectionInfo::of(extensions).map_or_else(
             || self.request_budget.clone(),
-            |caller| caller.body_budget(&self.request_budget),
+            |connection| connection.caller.body_budget(&self.request_budget),
         )
     }
 
     /// Returns the memory budget for a request's response.
     pub(super) fn response_budget(&self, extensions: &Extensions) -> Budget {
-        extensions.get::<Caller>().map_or_else(
+        ConnectionInfo::of(extensions).map_or_else(
             || self.response_budget.clone(),
-            |caller| caller.response_budget(&self.response_budget),
+            |connection| connection.caller.response_budget(&self.response_budget),
         )
     }
 

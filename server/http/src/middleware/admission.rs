@@ -20,7 +20,6 @@ use axum::response::{IntoResponse, Response};
 use futures::StreamExt;
 use hyper::body::{Frame, SizeHint};
 use server_broker::{AuditOutcome, LoginPolicy, Meter};
-use server_core::client_limits::Caller;
 use server_core::coordinator::MemberId;
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::AccessTable;
@@ -81,7 +80,7 @@ pub(crate) async fn admit(
     {
         return Ok((Request::from_parts(parts, body), None));
     }
-    let connection = parts.extensions.get::<ConnectionInfo>().cloned();
+    let connection = ConnectionInfo::of(&parts.extensions).cloned();
     let connection = connection.ok_or_else(|| {
         Error::new(ErrorKind::Internal, "the request has no connection information")
     })?;
@@ -106,9 +105,7 @@ pub(crate) async fn admit(
     };
     let (identity, certificates) =
         login.map_err(|error| denied(&parts, &UserName::anonymous(), error))?;
-    if let Some(caller) = parts.extensions.get::<Caller>() {
-        caller.admit();
-    }
+    connection.caller.admit();
     let params = NamedPathParams::from_request_parts(&mut parts, &()).await?;
     let principal = RequestPrincipal::new(state, identity, connection.ip);
     principal

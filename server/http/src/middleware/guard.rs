@@ -27,11 +27,6 @@ use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
-use tokio::sync::Semaphore;
-
-/// The semaphore that limits the requests in flight on one connection.
-#[derive(Clone)]
-pub(crate) struct ConnectionRequestLimit(pub(crate) Arc<Semaphore>);
 
 /// Marks a request whose request line or header lines end in a bare LF.
 #[derive(Clone, Copy)]
@@ -67,7 +62,7 @@ async fn handle_request(
     let is_console = request.headers().contains_key(console::CONSOLE_HEADER);
     let has_ticket = tickets::is_presented(&method, request.uri(), request.extensions());
     let event_source = EventSource::from_request(&request);
-    let is_tls = request.extensions().get::<ConnectionInfo>().is_some_and(|it| it.is_tls);
+    let is_tls = ConnectionInfo::of(request.extensions()).is_some_and(|it| it.is_tls);
     let (mut request, body_tracker) = BodyReadTracker::watch(request);
     let cluster = NamedCluster::take(&mut request, || state.broker.cluster().metadata().cluster());
     let admitted = cluster.check().and_then(|()| admit(state, &browser, &request));
@@ -170,15 +165,13 @@ fn admit(
         return Err(HttpState::shutting_down_error());
     }
     check_header_limits(state, request.headers())?;
-    let permit = request.extensions().get::<ConnectionRequestLimit>().map(
-        |ConnectionRequestLimit(permits)| {
-            Arc::clone(permits).try_acquire_owned().map_err(|_full| {
-                let limit = state.limits.requests_per_connection_max;
-                let message = format!("{limit} requests are already in flight on this connection");
-                Error::new(ErrorKind::Busy, message)
-            })
-        },
-    );
+    let permit = ConnectionInfo::of(request.extensions()).map(|connection| {
+        Arc::clone(&connection.request_permits).try_acquire_owned().map_err(|_full| {
+            let limit = state.limits.requests_per_connection_max;
+            let message = format!("{limit} requests are already in flight on this connection");
+            Error::new(ErrorKind::Busy, message)
+        })
+    });
     Ok((permit.transpose()?, state.admit(request)?))
 }
 

@@ -48,6 +48,7 @@ impl RequestMeasurement {
         context: &ErrorRenderContext,
     ) -> Self {
         let extensions = request.extensions();
+        let connection = ConnectionInfo::of(extensions);
         let trace = request.headers().get(TRACE_PARENT).and_then(|value| value.to_str().ok());
         Self {
             state: state.clone(),
@@ -57,8 +58,8 @@ impl RequestMeasurement {
             method: request.method().clone(),
             uri: request.uri().clone(),
             user_agent: request.headers().get(header::USER_AGENT).cloned(),
-            address: extensions.get::<ConnectionInfo>().map(|connection| connection.ip),
-            tracker: extensions.get::<DeliveryTracker>().cloned(),
+            address: connection.map(|connection| connection.ip),
+            tracker: connection.map(|connection| connection.tracker.clone()),
             user: None,
             status: None,
             responded_at: None,

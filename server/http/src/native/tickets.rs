@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use server_core::coordinator::GroupName;
 use server_core::error::{Error, ErrorKind};
 use server_core::security::Operation::Read;
+use std::sync::Arc;
 use std::time::Duration;
 use utoipa::ToSchema;
 
@@ -51,7 +52,7 @@ pub(super) struct StreamTicket {
 pub(super) async fn issue(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
-    Extension(connection): Extension<ConnectionInfo>,
+    Extension(connection): Extension<Arc<ConnectionInfo>>,
     JsonBody(TicketRequest { url, expires_in_ms }): JsonBody<TicketRequest>,
 ) -> Result<Json<StreamTicket>, Error> {
     let target = Target::parse(&url)?;

@@ -17,6 +17,7 @@ use super::records::PollParams;
 use super::resume::{self, Positions};
 use crate::auth::RequestPrincipal;
 use crate::codec::media::MediaType;
+use crate::connection::attributes::ConnectionInfo;
 use crate::connection::delivery::DeliveryTracker;
 use crate::decoding::Decode;
 use crate::extract::{GroupPath, QueryParams};
@@ -25,7 +26,7 @@ use crate::native::framing::Framing;
 use crate::native::stream_retry::StreamRetry;
 use crate::records::{PageDecoder, apply_exclusion, subscription};
 use crate::state::{HttpState, ResponseBudget};
-use axum::extract::{Extension, FromRequestParts, State};
+use axum::extract::{FromRequestParts, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
@@ -99,9 +100,10 @@ impl FromRequestParts<HttpState> for StreamConnection {
 
     async fn from_request_parts(parts: &mut Parts, state: &HttpState) -> Result<Self, Error> {
         let ResponseBudget(budget) = ResponseBudget::from_request_parts(parts, state).await?;
-        let tracker = Extension::<DeliveryTracker>::from_request_parts(parts, state).await;
-        let Extension(tracker) =
-            tracker.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?;
+        let tracker = ConnectionInfo::of(&parts.extensions).map(|it| it.tracker.clone());
+        let tracker = tracker.ok_or_else(|| {
+            Error::new(ErrorKind::Internal, "the request has no connection information")
+        })?;
         Ok(Self(tracker, budget, RequestPrincipal::from_request_parts(parts, state).await?))
     }
 }
