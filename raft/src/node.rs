@@ -494,6 +494,7 @@ impl Node {
             failure: Mutex::default(),
             proposal_budget: budget.clone(),
             inbox: parking_lot::Mutex::default(),
+            gathering: parking_lot::Mutex::default(),
             pacer: Arc::clone(&self.inner.pacer),
             forced_pacing: Arc::clone(&self.inner.forced_pacing),
             append_lock: Arc::default(),

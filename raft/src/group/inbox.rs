@@ -110,7 +110,7 @@ pub(crate) struct Inbox {
     holding_rounds: usize,
     /// A proposal of the latest such round.
     ahead: Option<Arc<Ticket>>,
-    /// Whether the waiting batches are held for the next wave of the [pacer](crate::pacer).
+    /// Whether the waiting batches are held by the [pacer](crate::pacer).
     is_parked: bool,
 }
 
@@ -176,6 +176,10 @@ impl Inbox {
     /// Returns a proposal of the round that holds back small batches, if there is one.
     pub(super) fn ahead(&self) -> Option<Arc<Ticket>> {
         self.ahead.as_ref().filter(|_| self.holding_rounds > 0).map(Arc::clone)
+    }
+
+    pub(super) fn waiting(&self) -> usize {
+        self.waiting.len()
     }
 
     pub(super) fn unpark(&mut self) {

@@ -12,7 +12,7 @@ use super::ticket::Queued;
 use crate::Member;
 use crate::adapter::config::{ApplyResult, ProposedData, Types, position};
 use crate::adapter::local_write::{AppendObserver, Completion, ResultObserver};
-use crate::pacer::Wave;
+use crate::pacer::{Wait, Wave};
 use futures::FutureExt;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
 use openraft::raft::ClientWriteResult;
@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use storage::{Header, Index, Term};
 use tokio::runtime::Handle;
 use tokio::task::coop::unconstrained;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// The least time before a round that found the lease expired is submitted again.
 const RETRY_DELAY: Duration = Duration::from_millis(1);
@@ -56,14 +56,34 @@ pub(super) fn enqueue(group: &Arc<Inner>, term: Term, proposal: Admitted) -> Que
 }
 
 fn take(group: &Arc<Inner>, inbox: &mut Inbox) -> Option<Taken> {
-    inbox.take(|| group.pacer.park(|| Arc::downgrade(group)))
+    let mut gathering = group.gathering.lock();
+    let waiting = inbox.waiting();
+    if gathering.is_complete(waiting) {
+        gathering.end(waiting);
+        inbox.unpark();
+    }
+    inbox.take(|| {
+        group.pacer.park(|| Arc::downgrade(group))
+            || gathering.begin(waiting).map(|wait| release_after(group, wait)).is_some()
+    })
 }
 
-/// Starts the round of a group that was parked for the wave that begins.
+/// Releases a group that is parked for a burst, unless the burst is complete in time.
+fn release_after(group: &Arc<Inner>, Wait { limit, ended }: Wait) {
+    let parked = Arc::downgrade(group);
+    spawn(group, async move {
+        if timeout(limit, ended).await.is_err() {
+            release(&parked);
+        }
+    });
+}
+
+/// Starts the round of a parked group.
 pub(crate) fn release(group: &Weak<Inner>) {
     let Some(group) = group.upgrade() else { return };
     let taken = {
         let mut inbox = group.inbox.lock();
+        group.gathering.lock().end(inbox.waiting());
         inbox.unpark();
         inbox.take(|| false)
     };
@@ -102,6 +122,7 @@ fn submit(group: &Arc<Inner>, taken: Taken) {
         entries,
         wave: taken.holds_others.then(|| group.pacer.begin_round(taken.proposals.len())),
         taken,
+        began: tokio::time::Instant::now(),
         is_submitted: AtomicBool::new(false),
         rejection: OnceLock::new(),
     });
@@ -134,6 +155,7 @@ struct Round {
     taken: Taken,
     entries: Vec<RoundEntry>,
     wave: Option<Wave>,
+    began: tokio::time::Instant,
     /// Whether the entries may be in the log.
     is_submitted: AtomicBool,
     /// The number of entries without a result.
@@ -240,7 +262,7 @@ impl Drop for Round {
             None if *self.unfinished.get_mut() > 0 => group.stop_reason(),
             // A new leader's entries have replaced the round before it reached the log.
             None if !*self.is_submitted.get_mut() => NotAppended::NotLeader { leader: None },
-            None => return end(group, &taken),
+            None => return end(group, &taken, self.began.elapsed()),
         };
         let waiting = group.inbox.lock().close(taken.term, reason.clone());
         if *self.is_submitted.get_mut() {
@@ -255,9 +277,12 @@ impl Drop for Round {
     }
 }
 
-fn end(group: &Arc<Inner>, taken: &Taken) {
+fn end(group: &Arc<Inner>, taken: &Taken, time: Duration) {
     let next = {
         let mut inbox = group.inbox.lock();
+        if taken.holds_others {
+            group.gathering.lock().record_round(taken.proposals.len() + inbox.waiting(), time);
+        }
         inbox.ended(taken);
         take(group, &mut inbox)
     };

@@ -11,7 +11,7 @@ use crate::adapter::replica::Replica;
 use crate::counters::RaftCounters;
 use crate::fitness::UnfitNodes;
 use crate::liveness::replica::ReplicaLiveness;
-use crate::pacer::Pacer;
+use crate::pacer::{Gathering, Pacer};
 use crate::throttle::CatchUpRateLimiters;
 use crate::transport::Transport;
 use crate::{Member, NodeId, NotAppended, Role, Timing};
@@ -68,6 +68,8 @@ pub(crate) struct Inner {
     /// The budget of in-flight proposal bytes, shared by all groups.
     pub(crate) proposal_budget: ProposalBudget,
     pub(crate) inbox: parking_lot::Mutex<Inbox>,
+    /// Locked only while the inbox is.
+    pub(crate) gathering: parking_lot::Mutex<Gathering>,
     pub(crate) pacer: Arc<Pacer<Weak<Inner>>>,
     pub(crate) forced_pacing: Arc<ForcedPacing>,
     /// The append lock: shared for ordinary appends, exclusive for appends that expect a specific

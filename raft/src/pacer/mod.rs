@@ -5,13 +5,16 @@
 //! rounds of every group, and each round would carry only a third of the producers' records.
 //!
 //! ```text
-//!   few groups have a round in flight ──▶ a round starts at once
+//!   few groups have a round in flight ──▶ a round starts at once, or gathers a burst
 //!   otherwise ──▶ its group is parked ──▶ the current wave ends ──▶ linger ──▶ the next wave
 //! ```
 //!
 //! Safety does not depend on the pacer: it only delays proposals in their inbox.
 
+mod gathering;
 mod linger;
+
+pub(crate) use gathering::{Gathering, Wait};
 
 use linger::Linger;
 use parking_lot::Mutex;
