@@ -241,14 +241,15 @@ impl Node {
         listener: impl Into<Endpoint>,
         upper_layer: Arc<dyn Handler>,
     ) -> io::Result<Self> {
-        Self::start_within(options, Limits::default(), listener.into(), upper_layer)
+        Self::start_within(options, Limits::default(), 1, listener.into(), upper_layer)
     }
 
-    /// Starts the node as [`Node::start`] does, with the given limits for its transport.
+    /// Starts the node as [`Node::start`] does, with the given limits and cores for its transport.
     #[doc(hidden)]
     pub fn start_within(
         options: NodeOptions,
         limits: Limits,
+        cores: usize,
         endpoint: Endpoint,
         upper_layer: Arc<dyn Handler>,
     ) -> io::Result<Self> {
@@ -274,7 +275,8 @@ impl Node {
         // Allows two transport heartbeats to be lost or late.
         let heartbeat_interval = options.timing.election_min / 3;
         let limits = Limits { sign_of_life: heartbeat_interval, ..limits };
-        let transport = Transport::start(limits, transport_options, endpoint, handler)?;
+        let transport =
+            Transport::start_with_cores(limits, cores, transport_options, endpoint, handler)?;
         let node = Self {
             inner: Arc::new(Inner {
                 proposal_budget: ProposalBudget::new(options.proposal_bytes_max),

@@ -6,7 +6,7 @@
 //! is new. Each request has its own deadline: openraft's is too short for a large batch on a slow
 //! disk, and without one a hung peer would block log purging forever.
 
-use crate::adapter::append::{last_log_id, request_bytes, split_first_chunk};
+use crate::adapter::append::{has_only_records, last_log_id, request_bytes, split_first_chunk};
 use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::codec::{self, RpcKind};
 use crate::adapter::config::{Types, Vote, position};
@@ -24,7 +24,7 @@ use crate::adapter::replica::Replica;
 use crate::counters::RaftCounters;
 use crate::followers::{FollowerLog, FollowerLogChange, StoredBy};
 use crate::throttle::CatchUpRateLimiters;
-use crate::transport::{CallError, ConnectionClass, Transport};
+use crate::transport::{CallError, ConnectionClass, OutboundRequest, Transport};
 use crate::{Member, Timing};
 use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt};
@@ -179,8 +179,9 @@ impl PeerClient {
         }
         let vote = request.vote;
         let sent_at = Instant::now();
+        let batches = if has_only_records(&request) { request.entries.len() } else { 0 };
         let body = codec::encode_append(request);
-        let reply = self.exchange(route.class, RpcKind::Append, body, timeout).await;
+        let reply = self.exchange(route.class, RpcKind::Append, body, batches, timeout).await;
         self.observed().has_failed = !matches!(reply, Ok((Ok(_), _)));
         let (response, store_time) = reply?;
         if response.as_ref().is_err_and(|reason| reason == DISK_FULL) {
@@ -342,30 +343,34 @@ impl PeerClient {
         body: Vec<Bytes>,
         timeout: Duration,
     ) -> Result<T, RPCError<Types>> {
-        let (response, _) = self.exchange(class, kind, body, timeout).await?;
+        let (response, _) = self.exchange(class, kind, body, 0, timeout).await?;
         Ok(response.map_err(Unreachable::from_string)?)
     }
 
     /// Sends a request. Returns the response or the reason for its rejection, and for entries the
-    /// time the peer took to store them.
+    /// time the peer took to store them. The last `batches` buffers of the body are record batches.
     async fn exchange<T: DeserializeOwned>(
         &self,
         class: ConnectionClass,
         kind: RpcKind,
         body: Vec<Bytes>,
+        batches: usize,
         timeout: Duration,
     ) -> Result<(Result<T, String>, Option<Duration>), RPCError<Types>> {
         let Network { transport, replica, .. } = &self.network;
         let deadline = Instant::now() + timeout;
         let body = codec::prefix_incarnation(self.target.incarnation, body);
-        let encoded = transport
-            .call(self.target.node, class, kind.byte(), replica.group, body, deadline)
-            .await
-            .map_err(|error| match error {
-                // openraft backs off from an unreachable peer.
-                CallError::NotSent { .. } => Unreachable::from_string(error).into(),
-                // The peer was reachable, so openraft retries without backing off.
-                CallError::Unanswered { .. } => RPCError::Network(NetworkError::from_string(error)),
+        let request = OutboundRequest { kind: kind.byte(), group: replica.group, body, batches };
+        let encoded =
+            transport.send(self.target.node, class, request, deadline).await.map_err(|error| {
+                match error {
+                    // openraft backs off from an unreachable peer.
+                    CallError::NotSent { .. } => Unreachable::from_string(error).into(),
+                    // The peer was reachable, so openraft retries without backing off.
+                    CallError::Unanswered { .. } => {
+                        RPCError::Network(NetworkError::from_string(error))
+                    }
+                }
             })?;
         Ok(codec::decode_reply(&encoded).map_err(Unreachable::from_string)?)
     }

@@ -31,10 +31,12 @@ pub(super) type CallResult = Result<Bytes, CallError>;
 
 /// A request that is to be sent.
 #[derive(Debug)]
-pub(super) struct OutboundRequest {
-    pub(super) kind: u8,
-    pub(super) group: GroupId,
-    pub(super) body: Vec<Bytes>,
+pub(crate) struct OutboundRequest {
+    pub(crate) kind: u8,
+    pub(crate) group: GroupId,
+    pub(crate) body: Vec<Bytes>,
+    /// The number of buffers at the end of the body that each hold one verified record batch.
+    pub(crate) batches: usize,
 }
 
 /// The calls of one connection class to one peer.
@@ -115,10 +117,12 @@ impl PendingCalls {
         }
     }
 
-    /// Queues a call, or fails immediately if it cannot be sent.
+    /// Queues a call, or fails immediately if it cannot be sent. `bytes_elsewhere` wait in other
+    /// queues that share this one's limit.
     pub(super) fn enqueue(
         self: &Arc<Self>,
         request: OutboundRequest,
+        bytes_elsewhere: usize,
         deadline: Instant,
     ) -> Result<InFlightCall, CallError> {
         let body_bytes = body_bytes(&request.body);
@@ -137,8 +141,8 @@ impl PendingCalls {
             }
         }
         let queued = state.waiting_bytes + call.bytes();
-        if queued > self.queue_bytes_max && !state.waiting.is_empty() {
-            let used = state.waiting_bytes;
+        if queued + bytes_elsewhere > self.queue_bytes_max && !state.waiting.is_empty() {
+            let used = state.waiting_bytes + bytes_elsewhere;
             let max = self.queue_bytes_max;
             let reason =
                 format!("queue full: {used} of {max} bytes used, this call needs {body_bytes}");
@@ -188,8 +192,9 @@ impl PendingCalls {
                 break;
             }
             let Some((correlation, call)) = state.pop() else { break };
-            let OutboundRequest { kind, group, body } = call.request;
-            frame.push(&Message { role: MessageRole::Request, kind, group, correlation, body });
+            let OutboundRequest { kind, group, body, batches } = call.request;
+            let message = Message { role: MessageRole::Request, kind, group, correlation, body };
+            frame.push_with_batches(&message, batches);
             state.written.insert(correlation, call.reply);
             state.silent_since.get_or_insert(now);
         }
@@ -255,6 +260,10 @@ impl PendingCalls {
     /// Fails queued and future calls, because there is no connection and no attempt is due.
     pub(super) fn mark_unavailable(&self, reason: &str) {
         self.fail_queued(reason, ConnectionOutlook::Unavailable(reason.to_owned()));
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        matches!(self.lock().outlook, ConnectionOutlook::Open)
     }
 
     /// Returns why calls fail, if there is no connection and no attempt is due.
@@ -370,8 +379,9 @@ mod tests {
     const PEER: NodeId = NodeId(2);
 
     fn enqueue_call(calls: &Arc<PendingCalls>) -> InFlightCall {
-        let request = OutboundRequest { kind: 1, group: GroupId::ZERO, body: Vec::new() };
-        calls.enqueue(request, Instant::now() + Duration::from_mins(1)).unwrap()
+        let request =
+            OutboundRequest { kind: 1, group: GroupId::ZERO, body: Vec::new(), batches: 0 };
+        calls.enqueue(request, 0, Instant::now() + Duration::from_mins(1)).unwrap()
     }
 
     #[tokio::test]

@@ -93,17 +93,32 @@ impl<K: Copy + Eq + Hash> EstablishedConnections<K> {
 
     /// Checks that the limits allow another connection.
     pub(super) fn check_capacity(&self, key: K, from: IpAddr) -> Result<(), String> {
+        self.check(key, from, self.total_max, self.per_address_max)
+    }
+
+    /// Checks that an optional connection leaves half of each limit to those that peers need.
+    pub(super) fn check_spare_capacity(&self, key: K, from: IpAddr) -> Result<(), String> {
+        self.check(key, from, self.total_max / 2, self.per_address_max / 2)
+            .map_err(|reason| format!("{reason} for additional data connections"))
+    }
+
+    fn check(
+        &self,
+        key: K,
+        from: IpAddr,
+        total_max: usize,
+        per_address_max: usize,
+    ) -> Result<(), String> {
         let by_key = self.lock();
         if by_key.contains_key(&key) {
             return Ok(());
         }
         let from_address = by_key.values().filter(|(address, _)| *address == from).count();
-        if by_key.len() >= self.total_max || from_address >= self.per_address_max {
+        if by_key.len() >= total_max || from_address >= per_address_max {
             let total = by_key.len();
             return Err(format!(
                 "too many peer connections: {total} are open, {from_address} of them from {from}; the limits \
-                 are {} in total and {} per address",
-                self.total_max, self.per_address_max
+                 are {total_max} in total and {per_address_max} per address"
             ));
         }
         Ok(())
@@ -169,6 +184,8 @@ mod tests {
     fn connection_limits_apply_in_total_and_per_address() {
         let connections = EstablishedConnections::new(&limits());
         let first = connections.replace("a", address(1));
+        assert!(connections.check_spare_capacity("b", address(1)).is_err());
+        assert_eq!(connections.check_capacity("b", address(1)), Ok(()));
         connections.replace("b", address(1));
         assert!(
             connections

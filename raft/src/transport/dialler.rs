@@ -10,7 +10,7 @@ use super::backoff::{Backoff, HEALTHY_AFTER};
 use super::calls::PendingCalls;
 use super::frame::MessageRole;
 use super::handshake::{self, HandshakeRejection, HandshakeResponse, Hello};
-use super::lane::ConnectionClass;
+use super::lane::{ConnectionClass, ConnectionCode};
 use super::local::LocalNodeContext;
 use super::network::{OutboundNetwork, Socket};
 use super::node_id::NodeId;
@@ -55,7 +55,7 @@ pub(super) async fn run(local: Arc<LocalNodeContext>, peer: Arc<Peer>, class: Co
         let primary = addresses.first().cloned();
         let mut failures: Vec<String> = Vec::new();
         for address in addresses {
-            match dial(&local, &peer, class, &address, &mut search).await {
+            match dial(&local, &peer, class.into(), &address, &mut search).await {
                 Ok((socket, has_alternatives)) => {
                     calls.open();
                     peer.on_connected(&local, class);
@@ -106,17 +106,17 @@ pub(super) async fn run(local: Arc<LocalNodeContext>, peer: Arc<Peer>, class: Co
 }
 
 /// Connects to the peer at any address of `name`. Also returns whether the name has several.
-async fn dial(
+pub(super) async fn dial(
     local: &LocalNodeContext,
     peer: &Peer,
-    class: ConnectionClass,
+    code: ConnectionCode,
     name: &str,
     search: &mut AddressSearch,
 ) -> Result<(Secured<Socket>, bool), DialError> {
     let addresses = local.network.resolve(name, local.limits.handshake_timeout).await?;
     let has_alternatives = addresses.len() > 1;
     let hello = local.hello(peer.node, peer.disk());
-    let attempt = |address| dial_address(local, &hello, class, address);
+    let attempt = |address| dial_address(local, &hello, code, address);
     let socket = search.connect(peer.node, addresses, attempt).await?;
     peer.set_refuses_secret(false);
     peer.mark_authenticated();
@@ -129,7 +129,8 @@ pub(super) async fn probe(local: &LocalNodeContext, name: &str) -> io::Result<Re
     let addresses = local.network.resolve(name, local.limits.handshake_timeout).await?;
     let hello = &local.hello(NodeId::WHOEVER, Uuid::nil());
     let attempts = addresses.into_iter().map(|address| async move {
-        let result = dial_address(local, hello, ConnectionClass::Control, address.clone()).await;
+        let result =
+            dial_address(local, hello, ConnectionClass::Control.into(), address.clone()).await;
         result.map(drop).map_err(|error| (address, error))
     });
     let results = join_all(attempts).await;
@@ -150,7 +151,7 @@ pub(super) async fn probe(local: &LocalNodeContext, name: &str) -> io::Result<Re
 async fn dial_address(
     local: &LocalNodeContext,
     hello: &Hello,
-    class: ConnectionClass,
+    code: ConnectionCode,
     address: String,
 ) -> Result<Secured<Socket>, DialError> {
     let handshake_timeout = local.limits.handshake_timeout;
@@ -158,7 +159,7 @@ async fn dial_address(
         let mut socket =
             connect_with(&local.network, local.tls.as_ref(), hello.to, &address).await?;
         let secret = tls::handshake_secret(&socket, &local.secret);
-        match handshake::initiate(&mut socket, class, hello, &secret).await {
+        match handshake::initiate(&mut socket, code, hello, &secret).await {
             Ok(HandshakeResponse::Accepted) => Ok(socket),
             Ok(HandshakeResponse::Rejected(rejection)) => Err(rejection.into()),
             Ok(HandshakeResponse::OlderVersion) => {
@@ -196,7 +197,7 @@ pub(super) async fn connect_with(
 }
 
 /// Sends requests and reads replies until the connection fails, and returns the error.
-async fn run_connection(
+pub(super) async fn run_connection(
     local: &LocalNodeContext,
     calls: &PendingCalls,
     class: ConnectionClass,
@@ -289,7 +290,7 @@ async fn read_replies(
 
 /// Completes when the peer's primary address differs from both `primary`, its value at connection
 /// time, and the connected address `connected`.
-async fn address_changed(
+pub(super) async fn address_changed(
     target: &mut watch::Receiver<DialTarget>,
     primary: Option<&str>,
     connected: &str,

@@ -12,6 +12,7 @@
 //! [`PREALLOCATE_BYTES_MAX`] more than has actually arrived.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use protocol::batch::append_checksum;
 use storage::GroupId;
 
 /// The largest body of one message; a full replication batch is far smaller.
@@ -101,6 +102,8 @@ pub(super) enum FrameError {
 #[derive(Debug, Default)]
 pub(super) struct FrameBuilder {
     buffers: Vec<Bytes>,
+    /// The positions of the buffers that each hold one verified record batch, in order.
+    batches: Vec<usize>,
     scratch: BytesMut,
     bytes: usize,
     messages: usize,
@@ -118,6 +121,12 @@ impl FrameBuilder {
     /// # Panics
     /// If the body exceeds [`MESSAGE_BYTES_MAX`]. Callers must reject such messages first.
     pub(super) fn push(&mut self, message: &Message<Vec<Bytes>>) {
+        self.push_with_batches(message, 0);
+    }
+
+    /// Adds a message whose last `batches` buffers each hold one verified record batch. The frame's
+    /// checksum is derived from theirs.
+    pub(super) fn push_with_batches(&mut self, message: &Message<Vec<Bytes>>, batches: usize) {
         let body_bytes = body_bytes(&message.body);
         assert!(body_bytes <= MESSAGE_BYTES_MAX, "a body of {body_bytes} bytes exceeds the limit");
         self.scratch.put_u8(message.role.code());
@@ -125,11 +134,14 @@ impl FrameBuilder {
         self.scratch.put_u64_le(message.group.get());
         self.scratch.put_u64_le(message.correlation);
         self.scratch.put_u32_le(len_u32(body_bytes));
-        for buffer in &message.body {
+        for (position, buffer) in message.body.iter().enumerate() {
             if buffer.len() <= COPY_BYTES_MAX {
                 self.scratch.put_slice(buffer);
             } else {
                 self.flush_scratch();
+                if position + batches >= message.body.len() {
+                    self.batches.push(self.buffers.len());
+                }
                 self.buffers.push(buffer.clone());
             }
         }
@@ -145,7 +157,13 @@ impl FrameBuilder {
     /// Returns the frame as buffers to be written in order.
     pub(super) fn finish(mut self) -> Vec<Bytes> {
         self.flush_scratch();
-        let crc = self.buffers.iter().fold(0, |crc, buffer| crc32c::crc32c_append(crc, buffer));
+        let crc = self.buffers.iter().enumerate().fold(0, |crc, (position, buffer)| {
+            if self.batches.binary_search(&position).is_ok() {
+                append_checksum(crc, buffer, 0)
+            } else {
+                crc32c::crc32c_append(crc, buffer)
+            }
+        });
         let mut header = BytesMut::with_capacity(FRAME_HEADER_BYTES);
         header.put_u32_le(len_u32(self.bytes));
         header.put_u32_le(crc);
@@ -315,6 +333,21 @@ mod tests {
     fn keepalive_is_an_empty_frame() {
         assert_eq!(packed(&[]), [0; FRAME_HEADER_BYTES]);
         assert_eq!(decode(&packed(&[]), 3), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn a_frame_with_verified_batches_has_the_same_bytes() {
+        use protocol::batch::{Compression, Record, RecordBatch};
+        let batch = |bytes| {
+            let record = Record { value: Some(vec![3; bytes].into()), ..Record::default() };
+            RecordBatch::build(&[record], Compression::None).into_bytes()
+        };
+        let message =
+            request(1, vec![vec![1; 20_000].into(), batch(20_000), batch(9), batch(9000)]);
+        let mut builder = FrameBuilder::default();
+        builder.push_with_batches(&message, 3);
+        builder.push_with_batches(&message, 3);
+        assert!(joined(&builder.finish()) == packed(&[message.clone(), message]));
     }
 
     #[test]

@@ -17,7 +17,7 @@
 //! Version 1, which has no proofs, is not supported. An acceptor closes the connection of such a
 //! dialler, and a dialler reports that the peer runs an older version.
 
-use super::lane::ConnectionClass;
+use super::lane::{ConnectionClass, ConnectionCode};
 use super::node_id::NodeId;
 use super::secret::{ClusterSecret, PROOF_BYTES, Proof};
 use serde::{Deserialize, Serialize};
@@ -220,6 +220,7 @@ impl HandshakeTranscript {
 #[derive(Debug)]
 pub(super) struct ReceivedHandshake {
     pub(super) class: ConnectionClass,
+    pub(super) code: ConnectionCode,
     pub(super) hello: Hello,
     transcript: HandshakeTranscript,
 }
@@ -238,7 +239,7 @@ pub(super) enum HandshakeResponse {
 /// Performs the dialler's side of the handshake.
 pub(super) async fn initiate(
     socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    class: ConnectionClass,
+    code: impl Into<ConnectionCode>,
     hello: &Hello,
     secret: &ClusterSecret,
 ) -> io::Result<HandshakeResponse> {
@@ -264,7 +265,7 @@ pub(super) async fn initiate(
     let transcript = HandshakeTranscript {
         acceptor_nonce,
         dialler_nonce: rand::random(),
-        class: class.code(),
+        class: code.into().0,
         hello: encoded,
     };
     let mut bytes = vec![transcript.class];
@@ -343,7 +344,12 @@ pub(super) async fn receive(
         return Err(invalid(format!("peer address is too long: {} bytes", hello.address.len())));
     }
     let hello = Hello { proved: true, ..hello };
-    Ok(ReceivedHandshake { class: parse_class(class)?, hello, transcript })
+    Ok(ReceivedHandshake {
+        class: parse_class(class)?,
+        code: ConnectionCode(class),
+        hello,
+        transcript,
+    })
 }
 
 /// Sends the acceptor's verdict.
@@ -365,8 +371,7 @@ async fn write_and_flush(socket: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -
 }
 
 fn parse_class(code: u8) -> io::Result<ConnectionClass> {
-    ConnectionClass::from_code(code)
-        .ok_or_else(|| invalid(format!("unknown connection class {code}")))
+    ConnectionCode(code).class().ok_or_else(|| invalid(format!("unknown connection class {code}")))
 }
 
 fn len_u16(bytes: &[u8]) -> [u8; 2] {

@@ -1,6 +1,9 @@
 //! Connection classes: a pair of nodes has separate connections, one per traffic class, so that the
 //! classes never block each other.
 
+const CORES_PER_DATA_CONNECTION: usize = 4;
+const DATA_CONNECTIONS_MAX: u8 = 8;
+
 /// The traffic class of a request, which selects its connection. A slow request never delays
 /// another class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -47,6 +50,45 @@ impl ConnectionClass {
     pub(super) fn from_code(code: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|class| class.code() == code)
     }
+}
+
+/// The byte that identifies a connection in the handshake: its class or, for a further data
+/// connection, its number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct ConnectionCode(pub(super) u8);
+
+impl ConnectionCode {
+    const EXTRA_DATA_BASE: u8 = 0x10;
+
+    /// Returns the code of the data connection `number`, where the first one has the number 0.
+    pub(super) fn extra_data(number: u8) -> Self {
+        Self(Self::EXTRA_DATA_BASE + number)
+    }
+
+    pub(super) fn is_extra_data(self) -> bool {
+        (1..DATA_CONNECTIONS_MAX).any(|number| self == Self::extra_data(number))
+    }
+
+    pub(super) fn class(self) -> Option<ConnectionClass> {
+        if self.is_extra_data() {
+            Some(ConnectionClass::Data)
+        } else {
+            ConnectionClass::from_code(self.0)
+        }
+    }
+}
+
+impl From<ConnectionClass> for ConnectionCode {
+    fn from(class: ConnectionClass) -> Self {
+        Self(class.code())
+    }
+}
+
+/// Returns the number of data connections that a node with `cores` cores opens to each peer. More
+/// connections share fewer frames, so a small node has one.
+pub(super) fn data_connections(cores: usize) -> u8 {
+    let wanted = u8::try_from(cores.div_ceil(CORES_PER_DATA_CONNECTION)).unwrap_or(u8::MAX);
+    wanted.clamp(1, DATA_CONNECTIONS_MAX)
 }
 
 /// One value for each connection class.
@@ -96,5 +138,23 @@ impl<T> PerClass<T> {
             ConnectionClass::Call => &mut self.call,
             ConnectionClass::Read => &mut self.read,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_data_connections_follow_the_cores_and_have_distinct_codes() {
+        assert_eq!([1, 4, 5, 32, 4096].map(data_connections), [1, 1, 2, 8, 8]);
+        for number in 1..DATA_CONNECTIONS_MAX {
+            let code = ConnectionCode::extra_data(number);
+            assert_eq!(
+                (code.class(), ConnectionClass::from_code(code.0)),
+                (Some(ConnectionClass::Data), None)
+            );
+        }
+        assert_eq!(ConnectionCode::extra_data(DATA_CONNECTIONS_MAX).class(), None);
     }
 }

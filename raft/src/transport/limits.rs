@@ -24,7 +24,7 @@ pub const FRAME_TIME_MAX: Duration = Duration::from_mins(1);
 pub const HANDSHAKES_MAX: usize = 256;
 /// The maximum number of inbound connections in the handshake phase from one IP address.
 pub const HANDSHAKES_PER_ADDRESS_MAX: usize = 128;
-/// The maximum number of established inbound connections. Each peer uses up to ten.
+/// The maximum number of established inbound connections. Each peer needs up to ten.
 pub const CONNECTIONS_MAX: usize = 1024;
 /// The maximum number of established inbound connections from one IP address: enough for thirty
 /// nodes on one machine.

@@ -3,7 +3,7 @@
 use super::connection_limits::{EstablishedConnections, HandshakeSlot, PendingHandshakes};
 use super::handler::Handler;
 use super::handshake::{self, HandshakeRejection, Hello, ReceivedHandshake, RejectionCode};
-use super::lane::ConnectionClass;
+use super::lane::{ConnectionClass, ConnectionCode};
 use super::local::LocalNodeContext;
 use super::network::{Endpoint, Socket};
 use super::node_id::NodeId;
@@ -25,9 +25,9 @@ const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 /// The maximum number of distinct rejections logged as warnings per period.
 const WARNINGS_MAX: usize = 16;
 
-/// The key of a connection: source node, target node and class. A joining node connects to the same
+/// The key of a connection: source node, target node and code. A joining node connects to the same
 /// peer both by id and with the wildcard id, and those connections must not replace each other.
-type ConnectionKey = (NodeId, NodeId, ConnectionClass);
+type ConnectionKey = (NodeId, NodeId, ConnectionCode);
 
 /// The accepting side of a transport.
 pub(super) struct Listener {
@@ -143,8 +143,14 @@ impl Listener {
             }
             return Err(rejection);
         }
-        let check_capacity =
-            || self.connections.check_capacity((hello.from, hello.to, handshake.class), from);
+        let key = (hello.from, hello.to, handshake.code);
+        let check_capacity = || {
+            if handshake.code.is_extra_data() {
+                self.connections.check_spare_capacity(key, from)
+            } else {
+                self.connections.check_capacity(key, from)
+            }
+        };
         let admitted = self.handler.admit(hello).and_then(|()| check_capacity());
         admitted.map_err(|reason| HandshakeRejection { code: RejectionCode::NotAdmitted, reason })
     }
@@ -193,7 +199,7 @@ impl Listener {
             peer.on_inbound_handshake(hello);
             peer.track_inbound(hello.run)
         });
-        let key = (from, hello.to, class);
+        let key = (from, hello.to, handshake.code);
         let replaced = self.connections.replace(key, address);
         let cert_invalidated = tls::until_invalid(self.local.tls.as_ref(), &socket);
         let serving = async {

@@ -3,7 +3,7 @@
 use super::TransportOptions;
 use super::counters::Traffic;
 use super::handshake::Hello;
-use super::lane::{ConnectionClass, PerClass};
+use super::lane::{ConnectionClass, PerClass, data_connections};
 use super::limits::Limits;
 use super::network::OutboundNetwork;
 use super::node_id::NodeId;
@@ -44,6 +44,8 @@ pub(super) struct LocalNodeContext {
     pub(super) secret: ClusterSecret,
     pub(super) tls: Option<Arc<dyn PeerTls>>,
     pub(super) limits: Limits,
+    /// The number of data connections that this node opens to each peer.
+    pub(super) data_connections: u8,
     pub(super) network: OutboundNetwork,
     pub(super) traffic: Arc<Traffic>,
     pub(super) events: broadcast::Sender<PeerEvent>,
@@ -61,7 +63,12 @@ pub(super) struct LocalNodeContext {
 }
 
 impl LocalNodeContext {
-    pub(super) fn new(options: TransportOptions, limits: Limits, network: OutboundNetwork) -> Self {
+    pub(super) fn new(
+        options: TransportOptions,
+        limits: Limits,
+        cores: usize,
+        network: OutboundNetwork,
+    ) -> Self {
         let TransportOptions { node, disk, cluster, address, secret, tls, .. } = options;
         let request_budget =
             |class: ConnectionClass| Arc::new(Semaphore::new(*limits.request_bytes_max.of(class)));
@@ -75,6 +82,7 @@ impl LocalNodeContext {
             secret,
             tls,
             limits,
+            data_connections: data_connections(cores),
             network,
             traffic: Arc::default(),
             events: broadcast::Sender::new(EVENTS_MAX),

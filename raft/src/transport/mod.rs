@@ -1,7 +1,7 @@
 //! Framed TCP between nodes that authenticate each other with the cluster secret. Each node opens
-//! one connection per class to each peer. That connection carries the dialler's requests and the
-//! peer's replies. A frame packs all queued messages, so the heartbeats of hundreds of groups are
-//! sent in one write.
+//! one connection per class to each peer, and a large node several for data. A connection carries
+//! the dialler's requests and the peer's replies. A frame packs all queued messages, so the
+//! heartbeats of hundreds of groups are sent in one write.
 //!
 //! ```text
 //! Transport::call ─▶ Calls ─▶ dialler ══ handshake, frames ═▶ listener ─▶ serving ─▶ Handler
@@ -18,6 +18,7 @@
 //! | `wire`      | reading and writing frames on a socket                              |
 //! | `calls`     | calls waiting to be written or for a reply, and their results       |
 //! | `dialler`   | keeps a connection up and sends its calls                           |
+//! | `extra_data`| the further data connections of a large node                        |
 //! | `addresses` | finds a peer among the addresses of a name                          |
 //! | `listener`  | accepts and admits connections, within `connection_limits`          |
 //! | `serving`   | requests of one inbound connection, with back-pressure              |
@@ -36,6 +37,7 @@ mod calls;
 mod connection_limits;
 mod counters;
 mod dialler;
+mod extra_data;
 mod frame;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
@@ -59,6 +61,7 @@ mod tls;
 mod wire;
 
 pub use call_error::CallError;
+pub(crate) use calls::OutboundRequest;
 pub use counters::Counters;
 pub use frame::MESSAGE_BYTES_MAX;
 pub use handler::{Handler, HandlerResult, ProtocolViolation, Request};
@@ -78,7 +81,6 @@ pub use tls::{NODE_NAME, PeerTls, Secured, begins_with_tls};
 pub use crate::compat::transport::*;
 
 use bytes::Bytes;
-use calls::OutboundRequest;
 use listener::Listener;
 use local::LocalNodeContext;
 use peer::Peers;
@@ -127,9 +129,20 @@ impl Transport {
         listener: impl Into<Endpoint>,
         handler: Arc<dyn Handler>,
     ) -> io::Result<Self> {
-        let endpoint = listener.into();
+        Self::start_with_cores(limits, 1, options, listener.into(), handler)
+    }
+
+    /// Starts a transport whose number of data connections suits a node with `cores` cores.
+    #[doc(hidden)]
+    pub fn start_with_cores(
+        limits: Limits,
+        cores: usize,
+        options: TransportOptions,
+        endpoint: Endpoint,
+        handler: Arc<dyn Handler>,
+    ) -> io::Result<Self> {
         let address = endpoint.local_addr()?;
-        let local = Arc::new(LocalNodeContext::new(options, limits, endpoint.outbound()));
+        let local = Arc::new(LocalNodeContext::new(options, limits, cores, endpoint.outbound()));
         let peers = Arc::new(Peers::default());
         let acceptor = Listener::new(Arc::clone(&local), Arc::clone(&peers), handler);
         local.tasks.spawn("listener", Arc::new(acceptor).run(endpoint));
@@ -159,6 +172,12 @@ impl Transport {
         for class in ConnectionClass::ALL {
             let task = dialler::run(Arc::clone(&self.local), Arc::clone(&peer), class);
             self.local.tasks.spawn("dialler", task);
+        }
+        for (calls, number) in peer.extra_data.iter().zip(1..) {
+            let (local, calls) = (Arc::clone(&self.local), Arc::clone(calls));
+            self.local
+                .tasks
+                .spawn("dialler", extra_data::run(local, Arc::clone(&peer), number, calls));
         }
     }
 
@@ -280,12 +299,20 @@ impl Transport {
         body: Vec<Bytes>,
         deadline: Instant,
     ) -> Result<Bytes, CallError> {
+        self.send(to, class, OutboundRequest { kind, group, body, batches: 0 }, deadline).await
+    }
+
+    pub(crate) async fn send(
+        &self,
+        to: NodeId,
+        class: ConnectionClass,
+        request: OutboundRequest,
+        deadline: Instant,
+    ) -> Result<Bytes, CallError> {
         let Some(peer) = self.peers.get(to) else {
             return Err(CallError::NotSent { to, why: "the peer's address is unknown".into() });
         };
-        let class = class.fallback().filter(|_| !peer.is_connected(class)).unwrap_or(class);
-        let call = peer.calls.of(class).enqueue(OutboundRequest { kind, group, body }, deadline)?;
-        call.wait(deadline).await
+        peer.enqueue(class, request, deadline)?.wait(deadline).await
     }
 
     /// Stops accepting connections and calls, and waits up to `grace_period` for in-flight calls to

@@ -1,6 +1,7 @@
 //! The local state for each peer: its addresses, pending calls and liveness.
 
-use super::calls::PendingCalls;
+use super::call_error::CallError;
+use super::calls::{InFlightCall, OutboundRequest, PendingCalls};
 use super::handshake::{HandshakeRejection, Hello};
 use super::lane::{ConnectionClass, PerClass};
 use super::local::{LocalNodeContext, PeerEvent};
@@ -70,16 +71,15 @@ impl Peers {
     /// Returns the number of peers and the total size of their unsent calls.
     pub(super) fn queue_usage(&self) -> (usize, usize) {
         let by_id = self.by_id.read().expect("nothing panics under this lock");
-        let calls =
-            by_id.values().flat_map(|peer| ConnectionClass::ALL.map(|class| peer.calls.of(class)));
+        let calls = by_id.values().flat_map(|peer| peer.all_calls());
         (by_id.len(), calls.map(|calls| calls.waiting_bytes()).sum())
     }
 
     /// Fails all current and future calls.
     pub(super) fn close(&self) {
         for peer in self.by_id.read().expect("nothing panics under this lock").values() {
-            for class in ConnectionClass::ALL {
-                peer.calls.of(class).close();
+            for calls in peer.all_calls() {
+                calls.close();
             }
         }
     }
@@ -122,6 +122,8 @@ impl DialTarget {
 pub(super) struct Peer {
     pub(super) node: NodeId,
     pub(super) calls: PerClass<Arc<PendingCalls>>,
+    /// The calls of the data connections after the first.
+    pub(super) extra_data: Vec<Arc<PendingCalls>>,
     /// Ends the established connections that were made to one of several addresses of a name.
     pub(super) next_address: Notify,
     target: watch::Sender<DialTarget>,
@@ -161,8 +163,14 @@ impl Peer {
     fn new(local: &LocalNodeContext, node: NodeId, address: &str, disk: Option<Uuid>) -> Self {
         let disk = disk.unwrap_or_default();
         let queue_limits = &local.limits.queue_bytes_max;
+        let unconnected = |_| {
+            let calls = PendingCalls::new(node, queue_limits.data, None);
+            calls.mark_unavailable("not connected yet");
+            Arc::new(calls)
+        };
         Self {
             node,
+            extra_data: (1..local.data_connections).map(unconnected).collect(),
             calls: PerClass::from_fn(|class| {
                 let written_max =
                     (class == ConnectionClass::Read).then_some(local.limits.requests_in_flight_max);
@@ -180,6 +188,31 @@ impl Peer {
             last_close: Mutex::default(),
             process: watch::Sender::default(),
         }
+    }
+
+    fn all_calls(&self) -> impl Iterator<Item = &Arc<PendingCalls>> {
+        ConnectionClass::ALL.into_iter().map(|class| self.calls.of(class)).chain(&self.extra_data)
+    }
+
+    /// Queues a call on the connection that carries it at the moment.
+    pub(super) fn enqueue(
+        &self,
+        class: ConnectionClass,
+        request: OutboundRequest,
+        deadline: Instant,
+    ) -> Result<InFlightCall, CallError> {
+        let class = class.fallback().filter(|_| !self.is_connected(class)).unwrap_or(class);
+        let first = self.calls.of(class);
+        if class != ConnectionClass::Data || self.extra_data.is_empty() {
+            return first.enqueue(request, 0, deadline);
+        }
+        let all = || [first].into_iter().chain(&self.extra_data);
+        // A broker often leads every third group, or every n-th, so the ids are scattered first.
+        let hash = crc32c::crc32c(&request.group.get().to_le_bytes());
+        let number = usize::try_from(hash).unwrap_or_default() % (self.extra_data.len() + 1);
+        let calls = all().nth(number).filter(|calls| calls.is_open()).unwrap_or(first);
+        let others = all().filter(|other| !Arc::ptr_eq(other, calls));
+        calls.enqueue(request, others.map(|other| other.waiting_bytes()).sum(), deadline)
     }
 
     /// Subscribes to the peer's addresses.

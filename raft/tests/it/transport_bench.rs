@@ -201,7 +201,27 @@ impl TestNode {
         limits: Limits,
         mode: HandlerMode,
     ) -> Self {
-        let options = TransportOptions {
+        Self::with_options(Self::options(cluster, &listener, node), listener, limits, mode)
+    }
+
+    /// Starts an echoing node that opens the connections of a machine with `cores` cores.
+    pub(crate) async fn with_cores(node: NodeId, cores: usize) -> Self {
+        let listener = loopback().await;
+        let options = Self::options(Uuid::nil(), &listener, node);
+        let handler = Arc::new(RecordingHandler::new(HandlerMode::Echo));
+        let serving: Arc<dyn Handler> = Arc::<RecordingHandler>::clone(&handler);
+        let transport = Transport::start_with_cores(
+            Limits::default(),
+            cores,
+            options,
+            listener.into(),
+            serving,
+        );
+        Self { transport: transport.unwrap(), handler, node }
+    }
+
+    fn options(cluster: Uuid, listener: &TcpListener, node: NodeId) -> TransportOptions {
+        TransportOptions {
             node,
             disk: Uuid::from_u128(node.0.into()),
             cluster,
@@ -210,8 +230,7 @@ impl TestNode {
             #[expect(deprecated, reason = "a struct literal must set every field")]
             takes_unproven: false,
             tls: None,
-        };
-        Self::with_options(options, listener, limits, mode)
+        }
     }
 
     /// Starts a node with explicit transport options.

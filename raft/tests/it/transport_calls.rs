@@ -317,3 +317,50 @@ fn is_not_sent(error: &CallError, fragment: &str) -> bool {
 fn is_unanswered(error: &CallError, fragment: &str) -> bool {
     matches!(error, CallError::Unanswered { to: TWO, why: reason } if reason.contains(fragment))
 }
+
+/// Calls for `group` on the data connections.
+async fn call_data(one: &TestNode, group: u64, body: Bytes) -> Result<Bytes, CallError> {
+    let group = GroupId::new(group);
+    one.transport.call(TWO, ConnectionClass::Data, KIND, group, vec![body], test_deadline()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_node_spreads_its_groups_over_several_data_connections() {
+    // Each connection serves one request at a time, so the running requests count connections.
+    let limits = Limits { requests_in_flight_max: 1, ..Limits::default() };
+    let two = TestNode::start(TWO, limits, HandlerMode::Gated).await;
+    let one = TestNode::with_cores(ONE, 32).await;
+    one.connect_to(&two).await;
+    while two.handler.peak_running() < 8 {
+        two.handler.close_gate();
+        let calls = futures::future::join_all((0..200).map(|it| call_data(&one, it, "x".into())));
+        let release = async {
+            let all = wait_until("every connection has a call", || two.handler.running() == 8);
+            // Calls that were queued before their connection was up stay on the first one.
+            drop(tokio::time::timeout(Duration::from_millis(500), all).await);
+            two.handler.open_gate();
+        };
+        assert!(tokio::join!(calls, release).0.iter().all(Result::is_ok));
+        assert!(two.handler.received().len() < 100_000, "the connections are not used");
+    }
+    let before = two.handler.received().len();
+    let numbered = (0..20).map(|number| call_data(&one, 7, vec![number].into()));
+    futures::future::try_join_all(numbered).await.unwrap();
+    let arrived = two.handler.received().into_iter().skip(before).map(|request| request.body[0]);
+    assert!(arrived.eq(0..20), "the calls of one group keep their order");
+    TestNode::stop([one, two]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_peer_that_refuses_further_data_connections_gets_all_calls_on_the_first() {
+    let limits = Limits { connections_max: ConnectionClass::ALL.len(), ..Limits::default() };
+    let two = TestNode::start(TWO, limits, HandlerMode::Echo).await;
+    let one = TestNode::with_cores(ONE, 32).await;
+    one.connect_to(&two).await;
+    wait_until("they have been tried", || two.handler.hellos().len() > 2 * 12).await;
+    for group in 0..50 {
+        assert_eq!(call_data(&one, group, "x".into()).await.unwrap(), "x");
+    }
+    assert_eq!((one.transport.reachable(TWO), one.transport.rejection_reason(TWO)), (Ok(()), None));
+    TestNode::stop([one, two]).await;
+}

@@ -132,7 +132,13 @@ impl Broker {
             catch_up_bytes_per_second: options.live.current().move_bytes_per_second,
         };
         let handler: Arc<PeerService> = Arc::clone(&service);
-        let node = Node::start_within(node_options, budgets.transport, listener.into(), handler)?;
+        let node = Node::start_within(
+            node_options,
+            budgets.transport,
+            server_core::tasks::cores(),
+            listener.into(),
+            handler,
+        )?;
         check_not_halted(&node, &store, &initial_members).await?;
         set_peer_addresses(&node, &known_peers, &initial_members);
         let software = Software::current(options.feature_level);

@@ -220,8 +220,9 @@ impl World {
             if is_graceful { cluster.terminate(*node).await } else { cluster.kill(*node) }
         }
         for node in nodes {
-            // The cluster thus spends most of its time in the middle of a rolling rename.
+            // The cluster thus spends most of its time with nodes of different names and sizes.
             cluster.nodes[*node].renames_listener ^= nodes.len() == 1;
+            cluster.nodes[*node].has_many_cores ^= nodes.len() == 1;
             cluster.start_node(*node);
         }
         self.await_restart().await;

@@ -121,6 +121,8 @@ pub struct Node {
     pub kafka: String,
     /// Whether the next start gives the Kafka listener another name than the default.
     pub renames_listener: bool,
+    /// Whether the next start sizes the node for 32 cores.
+    pub has_many_cores: bool,
     pub data: PathBuf,
     child: Option<Child>,
 }
@@ -155,6 +157,7 @@ impl Node {
             peer,
             kafka,
             renames_listener: false,
+            has_many_cores: false,
             data: dir.join(format!("node-{id}")),
             child: None,
         }
@@ -227,6 +230,7 @@ impl Cluster {
             // Disable replica balancing unless a test enables it with a flag.
             .env("OTTLA_BALANCE_EVERY_MS", "0")
             .env("OTTLA_COORDINATORS", COORDINATORS.to_string())
+            .envs(node.has_many_cores.then_some(("TOKIO_WORKER_THREADS", "32")))
             .stdin(Stdio::null());
         command
     }

@@ -3,15 +3,19 @@
 use protocol::batch::{BatchError, Compression, RecordBatch, RecordRef};
 use server_core::error::{Error, ErrorKind};
 use server_core::memory::decompression;
-use server_core::tasks::blocking;
+use server_core::tasks::{blocking, cores};
+use std::sync::LazyLock;
 use tokio::sync::Semaphore;
 
 /// The size above which a batch is decoded on a blocking thread rather than on the async runtime.
 pub(super) const INLINE_DECODE_BYTES_MAX: usize = 256 << 10;
 
-/// The maximum number of batches that are decompressed for validation concurrently.
-const DECOMPRESSIONS_MAX: usize = 4;
-pub(super) static DECOMPRESSION_PERMITS: Semaphore = Semaphore::const_new(DECOMPRESSIONS_MAX);
+/// The least number of batches that may be validated on blocking threads at a time, so that one
+/// large batch delays no others on a small machine.
+const VALIDATIONS_MIN: usize = 4;
+/// One permit per core. The memory of decompression has its own budget.
+pub(super) static DECOMPRESSION_PERMITS: LazyLock<Semaphore> =
+    LazyLock::new(|| Semaphore::new(cores().max(VALIDATIONS_MIN)));
 
 /// Calls `visit` with the index of each record and the record, until it fails. `name` names the
 /// partition in errors.
