@@ -12,7 +12,7 @@ import socket
 import subprocess
 import tempfile
 import urllib.request
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -68,12 +68,19 @@ class Demo:
     data: Path
 
 
+def delaying_syncs(milliseconds: int) -> list[str]:
+    """Returns the prefix of a command whose syncs, and those of its children, take that much longer."""
+    calls = "fdatasync,fsync"
+    # With -D, the command keeps the process id, and so gets the signals that are meant for it.
+    return ["strace", "-Dfqq", "--seccomp-bpf", "-o/dev/null", f"-etrace={calls}", f"-einject={calls}:delay_exit={milliseconds}ms"]
+
+
 @contextmanager
-def demo(binary: str, *flags: str, nodes: int, env: Mapping[str, str] | None = None) -> Iterator[Demo]:
+def demo(binary: str, *flags: str, nodes: int, env: Mapping[str, str] | None = None, prefix: Sequence[str] = ()) -> Iterator[Demo]:
     """Runs `ottla demo` in a temporary directory, and yields once it is healthy. `env` extends the environment."""
     with tempfile.TemporaryDirectory() as work:
         data = Path(work, "demo")
-        command = [binary, "demo", "--nodes", str(nodes), "--any-port", "--data", str(data), "--format", "json", *flags]
+        command = [*prefix, binary, "demo", "--nodes", str(nodes), "--any-port", "--data", str(data), "--format", "json", *flags]
         # No proxy may run between the nodes. Earlier releases have none, and would reject the flag.
         variables = {**os.environ, "OTTLA_DEMO_DIRECT": "true", **(env or {})}
         with running(*DIE_WITH_PARENT, *command, stdout=subprocess.PIPE, env=variables) as process:
