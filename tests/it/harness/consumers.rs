@@ -387,7 +387,8 @@ impl MemberTask {
                 continue;
             };
             let assignment = check_membership(response)?;
-            if assignment["generation"].as_u64() == Some(generation) {
+            let is_acknowledged = assignment["generation"].as_u64() == Some(generation);
+            if is_acknowledged {
                 epoch = generation;
             }
             generation = assignment["generation"].as_u64().unwrap();
@@ -396,6 +397,8 @@ impl MemberTask {
             for partition in assigned {
                 let from = match positions.get(&partition) {
                     Some(from) => *from,
+                    // The member may have received it in a generation after `epoch`.
+                    None if !is_acknowledged => continue,
                     None => match self.start_offset(partition).await {
                         Some(start) => start,
                         None => continue,
