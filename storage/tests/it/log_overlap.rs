@@ -225,7 +225,7 @@ fn a_log_is_written_during_its_sync_and_that_write_gets_a_later_one() {
     fixture.gate.open();
     finish(&first);
     finish(&second);
-    assert_eq!(fixture.disk.counts().data, syncs + 1);
+    assert_eq!(fixture.disk.counts().data, syncs + 1, "the later write has no sync");
 }
 
 #[test]

@@ -63,8 +63,10 @@ pub(super) fn sync_each(
     };
     scope(|scope| {
         for _ in 1..threads.min(files.len()) {
-            // The other threads take the share of one that cannot be started.
-            drop(Builder::new().name("segment-sync".into()).spawn_scoped(scope, work));
+            if let Err(error) = Builder::new().name("segment-sync".into()).spawn_scoped(scope, work)
+            {
+                tracing::debug!(%error, "cannot start a sync thread; the others take its share");
+            }
         }
         work();
     });

@@ -170,13 +170,12 @@ impl<L> Schedule<L> {
         let ready = |kind| {
             if kind == TaskKind::Upkeep { self.needs_upkeep.into() } else { self.lists.count(kind) }
         };
-        match self.running.choose(ready, self.paused_until.is_some())? {
+        let kind = self.running.choose(ready, self.paused_until.is_some())?;
+        if kind == TaskKind::OwnSync {
             // They share their slots, and shared writes add syncs without needing one.
-            TaskKind::OwnSync => {
-                self.lists.longest_waiting([TaskKind::OwnSync, TaskKind::OwnWrite])
-            }
-            kind => Some(kind),
+            return self.lists.longest_waiting([TaskKind::OwnSync, TaskKind::OwnWrite]);
         }
+        Some(kind)
     }
 
     fn expire(&mut self, now: Instant) {
