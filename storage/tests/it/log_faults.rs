@@ -1,7 +1,7 @@
 //! Tests logs on a faulty disk: a failed write is never reported as successful, and no acknowledged
 //! write is lost.
 
-use crate::logs::{append, batch, data, done, options};
+use crate::logs::{append, batch, data, done, options, wait_until};
 use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -153,25 +153,32 @@ fn block_commit_thread(log: &Log, index: u64) -> mpsc::Sender<()> {
 
 #[test]
 fn appends_of_many_logs_share_one_barrier() {
-    for engine in [EngineKind::Segment, EngineKind::Sled] {
+    // From 32 waiting logs, those that have arrived are written during the previous barrier.
+    for (engine, waiting, writes_max) in [
+        (EngineKind::Segment, 31, 1),
+        (EngineKind::Sled, 31, 1),
+        (EngineKind::Segment, 39, 2),
+        (EngineKind::Sled, 39, 2),
+    ] {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(options(dir.path(), engine, Arc::new(RealDisk))).unwrap();
-        let logs: Vec<Log> = (0..40).map(|id| store.log(GroupId::new(id)).unwrap()).collect();
+        let logs: Vec<Log> = (0..=waiting).map(|id| store.log(GroupId::new(id)).unwrap()).collect();
         for log in &logs {
             append(log, vec![data(1, 0, batch(1, 100, 0))]);
         }
         let release = block_commit_thread(&logs[0], 1);
         let before = store.counters();
         let pending: Vec<_> = logs[1..].iter().map(|log| start_append(log, 1)).collect();
-        assert_eq!(store.counters().queue_depth, 39);
+        // The operations of a running write do not count as waiting.
+        wait_until(|| store.counters().queue_depth == waiting);
         drop(release);
         for pending in pending {
             pending.recv_timeout(TIMEOUT).unwrap().unwrap();
         }
         let after = store.counters();
-        assert_eq!(after.entries - before.entries, 39);
+        assert_eq!(after.entries - before.entries, waiting);
         assert_eq!(after.barriers - before.barriers, 1, "engine {engine}");
-        assert_eq!(after.group_commits - before.group_commits, 1);
+        assert!((1..=writes_max).contains(&(after.group_commits - before.group_commits)));
         assert_eq!((after.queue_depth, after.queue_bytes), (0, 0));
         store.close().unwrap();
     }

@@ -1,13 +1,13 @@
 //! Tests that a slow sync holds up only the work that depends on it.
 
-use crate::logs::{append, batch, data, done, options};
+use crate::logs::{append, batch, data, done, options, wait_until};
 use parking_lot::{Condvar, Mutex};
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use storage::disk::{Disk, DiskFile, FaultyDisk, FileSystemSize};
 use storage::{EngineKind, Fault, FlushPolicy, GroupId, Index, Log, Store, StoreOptions};
 
@@ -185,14 +185,6 @@ fn start(log: &Log, bytes: usize) -> Receiver<io::Result<()>> {
 
 fn finish(completion: &Receiver<io::Result<()>>) {
     completion.recv_timeout(TIMEOUT).unwrap().unwrap();
-}
-
-fn wait_until(condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "the condition does not come true");
-        std::thread::yield_now();
-    }
 }
 
 #[test]

@@ -113,7 +113,9 @@ pub(super) struct Running {
     shared: SharedPhase,
     is_voting: bool,
     is_in_upkeep: bool,
+    /// The own writes and syncs, and the writes ahead.
     own: usize,
+    ahead: usize,
     exclusive: usize,
     tasks_max: usize,
 }
@@ -125,8 +127,15 @@ pub(crate) fn concurrent_tasks_max(cores: usize) -> usize {
 
 impl Running {
     pub(super) fn new(tasks_max: usize) -> Self {
-        let shared = SharedPhase::Idle;
-        Self { shared, is_voting: false, is_in_upkeep: false, own: 0, exclusive: 0, tasks_max }
+        Self {
+            shared: SharedPhase::Idle,
+            is_voting: false,
+            is_in_upkeep: false,
+            own: 0,
+            ahead: 0,
+            exclusive: 0,
+            tasks_max,
+        }
     }
 
     /// Returns the task to start, given how many logs need each kind. The shared tasks, the votes
@@ -141,10 +150,14 @@ impl Running {
         let may_write_ahead = is_shared_running
             && has_own_room
             && ready(TaskKind::SharedWrite) >= WRITE_AHEAD_LOGS_MIN;
+        let is_sync_next = self.shared == SharedPhase::Written && ready(TaskKind::SharedSync) > 0;
+        // The sync waits for the writes ahead, which would otherwise need one more. No further one
+        // begins meanwhile.
+        let is_written = self.ahead == 0;
         let candidates = [
-            (TaskKind::SharedSync, self.shared == SharedPhase::Written),
-            (TaskKind::SharedWrite, !is_shared_running && !is_paused),
-            (TaskKind::SharedSync, !is_shared_running && !is_paused),
+            (TaskKind::SharedSync, is_sync_next && is_written),
+            (TaskKind::SharedWrite, !is_shared_running && !is_sync_next && !is_paused),
+            (TaskKind::SharedSync, !is_shared_running && is_written && !is_paused),
             (TaskKind::VoteSync, !self.is_voting),
             (TaskKind::OwnSync, has_own_room),
             (TaskKind::OwnWrite, has_own_room),
@@ -159,7 +172,8 @@ impl Running {
         match kind {
             TaskKind::SharedWrite | TaskKind::SharedSync => self.shared = SharedPhase::Running,
             TaskKind::VoteSync => self.is_voting = true,
-            TaskKind::WriteAhead | TaskKind::OwnWrite | TaskKind::OwnSync => self.own += 1,
+            TaskKind::WriteAhead => (self.own, self.ahead) = (self.own + 1, self.ahead + 1),
+            TaskKind::OwnWrite | TaskKind::OwnSync => self.own += 1,
             TaskKind::Exclusive => self.exclusive += 1,
             TaskKind::Upkeep => self.is_in_upkeep = true,
         }
@@ -171,7 +185,8 @@ impl Running {
             TaskKind::SharedWrite if has_shared_sync => self.shared = SharedPhase::Written,
             TaskKind::SharedWrite | TaskKind::SharedSync => self.shared = SharedPhase::Idle,
             TaskKind::VoteSync => self.is_voting = false,
-            TaskKind::WriteAhead | TaskKind::OwnWrite | TaskKind::OwnSync => self.own -= 1,
+            TaskKind::WriteAhead => (self.own, self.ahead) = (self.own - 1, self.ahead - 1),
+            TaskKind::OwnWrite | TaskKind::OwnSync => self.own -= 1,
             TaskKind::Exclusive => self.exclusive -= 1,
             TaskKind::Upkeep => self.is_in_upkeep = false,
         }
@@ -261,6 +276,19 @@ mod tests {
         for (running, ready, expected) in cases {
             assert_eq!(choice(running, ready, false), expected, "{running:?} {ready:?}");
         }
+    }
+
+    #[test]
+    fn the_shared_sync_waits_for_the_writes_ahead_and_for_no_later_write() {
+        assert_eq!(choice(&[WriteAhead], &[SharedSync], false), None);
+        let mut tasks = Running::new(2);
+        tasks.start(SharedWrite);
+        tasks.start(WriteAhead);
+        tasks.finish(SharedWrite, true);
+        let ready = |kind| if [SharedWrite, SharedSync].contains(&kind) { 100 } else { 0 };
+        assert_eq!(tasks.choose(ready, false), None);
+        tasks.finish(WriteAhead, true);
+        assert_eq!(tasks.choose(ready, false), Some(SharedSync));
     }
 
     #[test]

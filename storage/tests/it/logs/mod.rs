@@ -5,7 +5,7 @@ use protocol::batch::{Compression, HEADER_BYTES, Record, RecordBatch};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use storage::disk::{Disk, RealDisk};
 use storage::{
     CompletionCallback, EngineKind, Entry, EntryKind, Header, Index, Log, Marker, Offset, Position,
@@ -270,5 +270,14 @@ pub fn copy_dir(from: &Path, to: &Path) {
         } else {
             std::fs::copy(&entry, &target).unwrap();
         }
+    }
+}
+
+/// Waits for something that another thread does.
+pub(crate) fn wait_until(condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_mins(5);
+    while !condition() {
+        assert!(Instant::now() < deadline, "the condition does not come true");
+        std::thread::yield_now();
     }
 }
