@@ -36,9 +36,9 @@ pub(crate) async fn supervise(group: Arc<Inner>, voters: Vec<NodeId>, is_new: bo
     let mut first_election =
         (is_new && voters.first() == Some(&group.node)).then(FirstElection::new);
     loop {
-        group.replica.promotions.set_voters(metrics.borrow_watched().membership_config.voter_ids());
-        let event = role_event(&metrics.borrow_watched());
-        apply_event(&group, event);
+        let seen = metrics.borrow_and_update().clone();
+        group.replica.promotions.set_voters(seen.membership_config.voter_ids());
+        apply_event(&group, role_event(&seen));
         let watermark = *watermarks.borrow_and_update();
         apply_event(&group, RoleEvent::Applied { term: watermark.term });
         group.loss.check(&group.log, &group.name, watermark.applied);
@@ -48,7 +48,7 @@ pub(crate) async fn supervise(group: Arc<Inner>, voters: Vec<NodeId>, is_new: bo
         let far_future = Instant::now() + FAR_FUTURE;
         tokio::select! {
             () = group.closing.cancelled() => break,
-            changed = metrics.changed() => if changed.is_err() { break },
+            changed = metrics.changed_to(move |now| has_changed(&seen, now)) => if changed.is_err() { break },
             changed = watermarks.changed(), if is_taking_over || group.loss.is_missing() => if changed.is_err() { break },
             () = &mut purging => break,
             () = &mut handing_over => break,
@@ -125,6 +125,15 @@ fn mark_broken(group: &Inner) {
         }
         Some(_) | None => tracing::error!(group = %id, %node, "{name} stopped: {reason}"),
     }
+}
+
+/// Returns whether anything but the time of the leader's last message has changed. That time changes
+/// with every append, and waking the supervisor for it would cost each follower a task per round.
+fn has_changed(seen: &RaftServerMetrics<Types>, now: &RaftServerMetrics<Types>) -> bool {
+    seen.vote != now.vote
+        || seen.state != now.state
+        || seen.current_leader != now.current_leader
+        || !Arc::ptr_eq(&seen.membership_config, &now.membership_config)
 }
 
 /// Converts openraft's server state to a role event.

@@ -2,7 +2,7 @@
 //! all of them for every value. openraft sends about ten values per step, to a few waiters or none.
 
 use openraft::async_runtime::watch::{self, RecvError, SendError};
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -15,15 +15,25 @@ struct Shared<T> {
     /// Increased while `value` is locked, so that a reader sees the two agree.
     version: AtomicU64,
     receivers: AtomicUsize,
-    waiting: Mutex<Waiting>,
+    /// Locked after `value`.
+    waiting: Mutex<Waiting<T>>,
 }
 
-struct Waiting {
+struct Waiting<T> {
     senders: usize,
     next_key: u64,
-    /// The waker of each pending [`Changed`].
-    wakers: Vec<(u64, Waker)>,
+    waiters: Vec<Waiter<T>>,
 }
+
+/// A pending [`Changed`].
+struct Waiter<T> {
+    key: u64,
+    waker: Waker,
+    filter: Option<Filter<T>>,
+}
+
+/// Returns whether a waiter is interested in a value.
+type Filter<T> = Arc<dyn Fn(&T) -> bool + Send + Sync>;
 
 pub(crate) struct Sender<T>(Arc<Shared<T>>);
 
@@ -42,7 +52,7 @@ impl watch::Watch for Watch {
             value: RwLock::new(value),
             version: AtomicU64::new(0),
             receivers: AtomicUsize::new(0),
-            waiting: Mutex::new(Waiting { senders: 1, next_key: 0, wakers: Vec::new() }),
+            waiting: Mutex::new(Waiting { senders: 1, next_key: 0, waiters: Vec::new() }),
         });
         let receiver = Receiver::new(&shared, 0);
         (Sender(shared), receiver)
@@ -55,10 +65,16 @@ impl<T> Shared<T> {
     }
 }
 
-impl Waiting {
-    /// Waking only schedules a task, so it may be done under the lock.
+// Waking only schedules a task, so it may be done under the locks.
+impl<T> Waiting<T> {
     fn wake_all(&mut self) {
-        self.wakers.drain(..).for_each(|(_, waker)| waker.wake());
+        self.waiters.drain(..).for_each(|waiter| waiter.waker.wake());
+    }
+
+    fn wake_for(&mut self, value: &T) {
+        let is_interested =
+            |waiter: &mut Waiter<T>| waiter.filter.as_ref().is_none_or(|filter| filter(value));
+        self.waiters.extract_if(.., is_interested).for_each(|waiter| waiter.waker.wake());
     }
 }
 
@@ -79,8 +95,8 @@ impl<T: Send + Sync> watch::WatchSender<Watch, T> for Sender<T> {
         let is_modified = modify(&mut value);
         if is_modified {
             self.0.version.fetch_add(1, Ordering::Release);
-            drop(value);
-            self.0.waiting.lock().wake_all();
+            let value = RwLockWriteGuard::downgrade(value);
+            self.0.waiting.lock().wake_for(&value);
         }
         is_modified
     }
@@ -116,11 +132,20 @@ impl<T> Receiver<T> {
         shared.receivers.fetch_add(1, Ordering::Relaxed);
         Self { shared: Arc::clone(shared), seen }
     }
+
+    /// Waits for an unseen value that passes `filter`. The sender calls the filter, so other values
+    /// do not wake the task. The filter must not use this channel.
+    pub(crate) fn changed_to(
+        &mut self,
+        filter: impl Fn(&T) -> bool + Send + Sync + 'static,
+    ) -> impl Future<Output = Result<(), RecvError>> {
+        Changed { receiver: self, key: None, filter: Some(Arc::new(filter)) }
+    }
 }
 
 impl<T: Send + Sync> watch::WatchReceiver<Watch, T> for Receiver<T> {
     fn changed(&mut self) -> impl Future<Output = Result<(), RecvError>> + Send {
-        Changed { receiver: self, key: None }
+        Changed { receiver: self, key: None, filter: None }
     }
 
     fn borrow_watched(&self) -> <Watch as watch::Watch>::Ref<'_, T> {
@@ -151,17 +176,21 @@ struct Changed<'a, T> {
     receiver: &'a mut Receiver<T>,
     /// The key of its waker, once it has had to wait.
     key: Option<u64>,
+    filter: Option<Filter<T>>,
 }
 
 impl<T> Future for Changed<'_, T> {
     type Output = Result<(), RecvError>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Self { receiver: Receiver { shared, seen }, key } = self.get_mut();
+        let Self { receiver: Receiver { shared, seen }, key, filter } = self.get_mut();
+        // The value stays locked, so that the version below is that of the filtered value.
+        let filtered = filter.as_ref().map(|filter| (filter, shared.value.read()));
+        let is_interested = filtered.as_ref().is_none_or(|(filter, value)| filter(value));
         // A sender takes this lock after it has increased the version, so no change is missed.
         let mut waiting = shared.waiting.lock();
         let version = shared.version();
-        if std::mem::replace(seen, version) != version {
+        if std::mem::replace(seen, version) != version && is_interested {
             return Poll::Ready(Ok(()));
         }
         if waiting.senders == 0 {
@@ -171,9 +200,11 @@ impl<T> Future for Changed<'_, T> {
             waiting.next_key += 1;
             waiting.next_key
         });
-        match waiting.wakers.iter_mut().find(|(key, _)| *key == own) {
-            Some((_, waker)) => waker.clone_from(context.waker()),
-            None => waiting.wakers.push((own, context.waker().clone())),
+        if let Some(waiter) = waiting.waiters.iter_mut().find(|waiter| waiter.key == own) {
+            waiter.waker.clone_from(context.waker());
+        } else {
+            let waker = context.waker().clone();
+            waiting.waiters.push(Waiter { key: own, waker, filter: filter.clone() });
         }
         Poll::Pending
     }
@@ -182,7 +213,47 @@ impl<T> Future for Changed<'_, T> {
 impl<T> Drop for Changed<'_, T> {
     fn drop(&mut self) {
         if let Some(own) = self.key {
-            self.receiver.shared.waiting.lock().wakers.retain(|(key, _)| *key != own);
+            self.receiver.shared.waiting.lock().waiters.retain(|waiter| waiter.key != own);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+    use futures::task::{ArcWake, waker};
+    use watch::{Watch as _, WatchSender};
+
+    #[derive(Default)]
+    struct Wakes(AtomicUsize);
+
+    impl ArcWake for Wakes {
+        fn wake_by_ref(wakes: &Arc<Self>) {
+            wakes.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn only_a_value_that_passes_the_filter_or_the_last_sender_wakes_a_waiter() {
+        let (sender, mut receiver) = Watch::channel(0);
+        let counter = Arc::new(Wakes::default());
+        let waker = waker(Arc::clone(&counter));
+        let mut context = Context::from_waker(&waker);
+        sender.send(1).unwrap();
+        let mut changed = Box::pin(receiver.changed_to(|value| *value > 2));
+        assert!(changed.poll_unpin(&mut context).is_pending());
+        sender.send(2).unwrap();
+        assert_eq!(counter.0.load(Ordering::Relaxed), 0);
+        sender.send(3).unwrap();
+        assert_eq!(counter.0.load(Ordering::Relaxed), 1);
+        assert!(matches!(changed.poll_unpin(&mut context), Poll::Ready(Ok(()))));
+        drop(changed);
+
+        let mut changed = Box::pin(receiver.changed_to(|_| false));
+        assert!(changed.poll_unpin(&mut context).is_pending());
+        drop(sender);
+        assert_eq!(counter.0.load(Ordering::Relaxed), 2);
+        assert!(matches!(changed.poll_unpin(&mut context), Poll::Ready(Err(_))));
     }
 }
