@@ -63,8 +63,11 @@ fn take(group: &Arc<Inner>, inbox: &mut Inbox) -> Option<Taken> {
         inbox.unpark();
     }
     inbox.take(|| {
-        group.pacer.park(|| Arc::downgrade(group))
-            || gathering.begin(waiting).map(|wait| release_after(group, wait)).is_some()
+        if group.pacer.park(|| Arc::downgrade(group)) {
+            return true;
+        }
+        !group.pacer.has_recent_waves()
+            && gathering.begin(waiting).map(|wait| release_after(group, wait)).is_some()
     })
 }
 

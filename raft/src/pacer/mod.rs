@@ -32,6 +32,8 @@ const STRAGGLER_RATIO: usize = 8;
 /// The longest wait for a wave. Rounds that take longer, such as those without a quorum, no longer
 /// count afterwards.
 const WAIT_MAX: Duration = Duration::from_millis(200);
+/// The time after a wave during which the node is expected to have further ones.
+const WAVES_REMEMBERED: Duration = Duration::from_secs(1);
 
 /// The pacer of a node. `G` is a parked group.
 pub(crate) struct Pacer<G> {
@@ -52,6 +54,8 @@ struct State {
     batches: usize,
     /// The number of batches for which the next wave still lingers.
     awaited: usize,
+    /// When the last wave of many groups began.
+    large_wave_at: Option<Instant>,
 }
 
 /// The wave in which a round began.
@@ -67,6 +71,12 @@ impl<G> Default for Pacer<G> {
 impl<G> Pacer<G> {
     pub(crate) fn is_busy(&self) -> bool {
         self.state.lock().is_busy
+    }
+
+    /// Returns whether the node has recently had a large wave. A group that gathered a burst then
+    /// would have no round in flight, and so keep the next wave from forming.
+    pub(crate) fn has_recent_waves(&self) -> bool {
+        self.state.lock().large_wave_at.is_some_and(|at| at.elapsed() < WAVES_REMEMBERED)
     }
 
     /// Parks a group whose round is due if the node is busy, and returns whether it did.
@@ -153,9 +163,11 @@ impl<G> Pacer<G> {
     fn begin_wave(&self) -> (Vec<G>, bool) {
         let mut state = self.state.lock();
         let parked = std::mem::take(&mut *self.parked.lock());
+        let is_large = parked.len() >= BUSY_GROUPS_MIN;
         *state = State {
             wave: state.wave + 1,
-            is_busy: parked.len() >= BUSY_GROUPS_MIN,
+            is_busy: is_large,
+            large_wave_at: is_large.then(Instant::now).or(state.large_wave_at),
             stragglers_max: parked.len() / STRAGGLER_RATIO,
             ..State::default()
         };
@@ -218,6 +230,9 @@ mod tests {
         );
         assert_eq!(busy.next_wave(1, 1).await, ROUND);
         assert!(!busy.pacer.park(|| ()), "a small wave ends the pacing");
+        assert!(busy.pacer.has_recent_waves());
+        sleep(WAVES_REMEMBERED).await;
+        assert!(!busy.pacer.has_recent_waves());
     }
 
     #[tokio::test(start_paused = true)]
