@@ -17,6 +17,8 @@ use storage::sabotage::{Bug, VARIABLE};
 
 /// The number of times a planted bug is detected to compute the median simulated time to detection.
 const DETECTIONS: usize = 3;
+/// The variable that ends the search for a planted bug at its first detection.
+const FIRST_DETECTION: &str = "SIM_FIRST_DETECTION";
 /// The number of seeds tried per planted bug, unless `--runs` is given.
 const SEEDS_PER_BUG: u64 = 30;
 
@@ -152,6 +154,7 @@ fn detect_bug(
     if symptoms_of(bug).is_empty() {
         eprintln!("{name} has no symptom in sim/src/symptoms.rs, so no failure will count");
     }
+    let wanted = if std::env::var_os(FIRST_DETECTION).is_some() { 1 } else { DETECTIONS };
     let mut detections = Vec::new();
     let mut seconds = 0;
     let first = Case { planted: Some(name.to_owned()), ..first.clone() };
@@ -167,7 +170,7 @@ fn detect_bug(
         } else {
             eprintln!("{name}: seed {seed} also fails without the bug");
         }
-        if detections.len() == DETECTIONS {
+        if detections.len() == wanted {
             break;
         }
     }
