@@ -1,4 +1,4 @@
-//! The limits on schemas and records. `docs/develop/schemas.md` lists them for users.
+//! The limits on schemas and records. `docs/reference/schema-registry.md` lists them for users.
 
 /// The maximum size of a schema's text, including the schemas that it references.
 pub const SCHEMA_BYTES_MAX: usize = 1 << 20;

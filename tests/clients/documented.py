@@ -1,5 +1,5 @@
 """Every call that the Confluent REST Proxy, Karapace, the Strimzi bridge and Redpanda document, with the bodies of
-their documentation, and what a node answers: the table of docs/develop/rest-proxy.md as it can be run.
+their documentation, and what a node answers: the table of docs/reference/rest-proxy.md as it can be run.
 Usage: documented.py URL"""
 
 import json

@@ -1,4 +1,4 @@
-# Prometheus alert rules for Ottla. docs/operate/monitoring.md has a runbook for each rule.
+# Prometheus alert rules for Ottla. docs/reference/alerts.md has a runbook for each rule.
 # The labels job, cluster and namespace identify a cluster: two clusters must differ in at least one of them.
 groups:
   - name: ottla

@@ -76,14 +76,14 @@ fn links_resolve() {
 }
 
 #[test]
-fn every_page_is_in_the_book_and_the_readme() {
+fn every_page_is_in_the_book_and_the_readme_links_to_it() {
     let contents = read("docs/SUMMARY.md");
     let readme = read("README.md");
     assert!(readme.lines().count() <= 120, "README.md is an introduction");
+    assert!(readme.contains("(docs/SUMMARY.md)"), "README.md does not link to the contents");
     for (path, _) in pages() {
         if let Some(name) = path.strip_prefix("docs/").filter(|name| *name != "SUMMARY.md") {
             assert!(contents.contains(&format!("({name})")), "{name} is not in SUMMARY.md");
-            assert!(readme.contains(&format!("(docs/{name})")), "{name} is not in README.md");
         }
     }
 }

@@ -22,9 +22,9 @@ pub async fn bodies_bytes(client: &Client) -> u64 {
     values_by_part(&client.metrics().await, "ottla_memory_bytes")["http_bodies"]
 }
 
-/// Returns the memory components that the operations guide documents.
+/// Returns the memory components that the manual documents.
 fn documented_parts() -> BTreeSet<String> {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operate/sizing.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/resources.md");
     let page = std::fs::read_to_string(path).unwrap();
     let (_, section) = page.split_once("## Memory use").expect("the page has the section");
     let rows = section.lines().filter_map(|line| line.strip_prefix("| `")?.split_once('`'));

@@ -40,15 +40,15 @@ async fn alert_and_dashboard_metrics_exist_and_every_alert_is_documented() {
         let mut bases = suffixes.iter().filter_map(|suffix| name.strip_suffix(suffix));
         assert!(bases.any(|name| known.contains(name)) || conditional.contains(&name), "no {name}");
     }
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operate/monitoring.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/alerts.md");
     let page = std::fs::read_to_string(page).unwrap();
     let alert_names: Vec<&str> =
         alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
     assert!(alert_names.len() > 10, "{alerts}");
     for alert in alert_names {
         assert!(
-            page.contains(&format!("\n### {alert}\n")),
-            "docs/operate/monitoring.md has no {alert}"
+            page.contains(&format!("\n## {alert}\n")),
+            "docs/reference/alerts.md has no {alert}"
         );
     }
 }

@@ -13,7 +13,7 @@ use storage::StoreMemory;
 
 const MIB: usize = 1 << 20;
 /// The memory use of a replica: its Raft core, its queues and tasks, and its log's metadata. See
-/// `docs/operate/sizing.md` for the measurement.
+/// `docs/reference/resources.md` for the measurement.
 pub const REPLICA_BYTES: usize = 64 << 10;
 /// The memory use of an idle client connection with TLS.
 const CONNECTION_BYTES: usize = 32 << 10;
