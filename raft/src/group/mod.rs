@@ -9,6 +9,7 @@
 //!   handle      `Group`: propose, read, watch
 //!   proposal    admits a proposal to the inbox
 //!   round       passes the inbox to the core and determines the outcomes
+//!   ending      decides between retry, unknown and not appended when a round ends
 //!   merge       combines consecutive small batches into one entry
 //!   service     passes a peer's request to the core
 //!   guard       validates a peer's message
@@ -30,6 +31,7 @@ pub(crate) mod announcer;
 pub(crate) mod budget;
 pub(crate) mod capture;
 mod comparison;
+mod ending;
 mod guard;
 pub(crate) mod handle;
 mod inbox;

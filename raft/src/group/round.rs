@@ -4,9 +4,10 @@
 //! No task drives this. A round is started by whoever makes it due: a proposer, the log store when
 //! it has placed the previous round, or the state machine when it has applied it.
 
+use super::ending::{Ending, Observed, Rejection};
 use super::inbox::{Admitted, Inbox, Rejected, Taken};
 use super::merge::{self, RoundEntry};
-use super::outcome::{Appended, NotAppended, Outcome};
+use super::outcome::{Appended, Outcome};
 use super::state::Inner;
 use super::ticket::Queued;
 use crate::Member;
@@ -254,29 +255,38 @@ impl Drop for Round {
             group.pacer.end_round(wave);
         }
         let taken = self.taken.take();
-        let reason = match self.rejection.take() {
-            Some(forward) if forward.reason == ForwardReason::LeaseExpired => {
-                return retry(group, taken);
-            }
-            Some(forward) => {
-                let leader = forward.leader_id.map(|id| Member::from_raft_id(id).node);
-                NotAppended::NotLeader { leader }
-            }
-            None if *self.unfinished.get_mut() > 0 => group.stop_reason(),
-            // A new leader's entries have replaced the round before it reached the log.
-            None if !*self.is_submitted.get_mut() => NotAppended::NotLeader { leader: None },
-            None => return end(group, &taken, self.began.elapsed()),
+        let observed = Observed {
+            rejection: self.rejection.take().as_ref().map(rejection),
+            has_all_results: *self.unfinished.get_mut() == 0,
+            is_submitted: *self.is_submitted.get_mut(),
         };
-        let waiting = group.inbox.lock().close(taken.term, reason.clone());
-        if *self.is_submitted.get_mut() {
-            let reason = "the replica was stopped or deleted before the entry was committed";
-            for proposal in &taken.proposals {
-                proposal.ticket.fail(Outcome::Unknown(reason.into()));
+        // The inbox closes before any outcome is reported, so that a proposer which reacts to it
+        // cannot start a round ahead of the waiting proposals.
+        match observed.decide(|| group.stop_reason()) {
+            Ending::Complete => end(group, &taken, self.began.elapsed()),
+            Ending::Retry => retry(group, taken),
+            Ending::NotAppended(reason) => {
+                let waiting = group.inbox.lock().close(taken.term, reason.clone());
+                Rejected(taken.proposals, reason).report();
+                waiting.report();
             }
-        } else {
-            Rejected(taken.proposals, reason).report();
+            Ending::Unknown(reason) => {
+                let waiting = group.inbox.lock().close(taken.term, reason);
+                let text = "the replica was stopped or deleted before the entry was committed";
+                for proposal in &taken.proposals {
+                    proposal.ticket.fail(Outcome::Unknown(text.into()));
+                }
+                waiting.report();
+            }
         }
-        waiting.report();
+    }
+}
+
+fn rejection(forward: &ForwardToLeader<Types>) -> Rejection {
+    if forward.reason == ForwardReason::LeaseExpired {
+        Rejection::LeaseExpired
+    } else {
+        Rejection::NotLeader(forward.leader_id.map(|id| Member::from_raft_id(id).node))
     }
 }
 
