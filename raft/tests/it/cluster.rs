@@ -9,7 +9,7 @@ use raft::{
 };
 use raft_testkit::invariants;
 use raft_testkit::workload::{command, records};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -355,41 +355,6 @@ async fn a_deposed_leader_confirms_no_reads() {
     cluster.isolate(old, true);
     let deadline = tokio::time::Instant::now() + Duration::from_millis(500);
     assert!(cluster.group(old, 1).linearize(deadline).await.is_err());
-}
-
-/// The followers campaign in time slots, so one that a busy machine delays by a slot loses every
-/// election. Such a trial says nothing about the order, and is repeated with a new cluster.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leaders_of_many_groups_spread_when_a_node_dies() {
-    const TRIALS_MAX: usize = 4;
-    for _ in 0..TRIALS_MAX {
-        let (elapsed, leader_counts) = fail_over_thirty_groups().await;
-        println!("30 groups led again {elapsed:?} after the kill: {leader_counts:?}");
-        if leader_counts.len() == 2 && leader_counts.values().all(|count| *count > 10) {
-            return;
-        }
-    }
-    panic!("one node gained all leaderships in each of {TRIALS_MAX} trials");
-}
-
-/// Kills one of three nodes. Returns the duration of the failover, and how many groups each
-/// survivor leads.
-async fn fail_over_thirty_groups() -> (Duration, BTreeMap<NodeId, usize>) {
-    let mut cluster = Cluster::new(3);
-    cluster.start_all().await;
-    for group in 1..=30 {
-        cluster.open(group, FlushPolicy::Always).await;
-    }
-    for group in 1..=30 {
-        cluster.leader(group).await;
-    }
-    let killed_at = Instant::now();
-    cluster.kill(NodeId(3)).await;
-    let mut leader_counts = BTreeMap::<NodeId, usize>::new();
-    for group in 1..=30 {
-        *leader_counts.entry(cluster.leader(group).await).or_default() += 1;
-    }
-    (killed_at.elapsed(), leader_counts)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

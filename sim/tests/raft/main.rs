@@ -65,8 +65,11 @@ async fn simulate(run: Run) -> Summary {
     let mut rng = StdRng::seed_from_u64(seed);
     // With more nodes than voters replicas can move.
     let (count, voters) = [(3, 3), (3, 3), (4, 3), (5, 3), (5, 5)][rng.random_range(0..5)];
+    let is_spread_drill = std::env::var("SIM_DRILL").is_ok_and(|drill| drill == "spread");
+    let (count, voters, group_count) =
+        if is_spread_drill { (3, 3, 30) } else { (count, voters, rng.random_range(1..=4)) };
     let nodes: Vec<NodeId> = (1..=count).map(NodeId).collect();
-    let groups = cluster::groups(&nodes, rng.random_range(1..=4), voters);
+    let groups = cluster::groups(&nodes, group_count, voters);
     let env = Environment {
         wires: SimNetwork::new(rng.random(), &nodes, Arc::clone(&trace)),
         trace: Arc::clone(&trace),
@@ -89,13 +92,17 @@ async fn simulate(run: Run) -> Summary {
     let mut cluster =
         Cluster::new(rng.random(), groups, Arc::clone(&context), env.clone(), schedule);
     cluster.start_all().await;
-    let mut round = 0;
-    while trace.seconds() < time.as_secs_f64() {
-        round += 1;
-        cluster.run_round(round, Duration::from_secs(rng.random_range(10..60))).await;
+    if is_spread_drill {
+        cluster.check_leader_spread().await;
+    } else {
+        let mut round = 0;
+        while trace.seconds() < time.as_secs_f64() {
+            round += 1;
+            cluster.run_round(round, Duration::from_secs(rng.random_range(10..60))).await;
+        }
+        cluster.check_idle().await;
+        cluster.check_prompt_commits().await;
     }
-    cluster.check_idle().await;
-    cluster.check_prompt_commits().await;
     let is_leader = |role: &Role| matches!(role, Role::Leading { .. });
     let leaders = env.history.roles().iter().filter(|(.., role)| is_leader(role)).count();
     let OperationCounts { appended, refused: rejected, unknown, read, linearized, trimmed } =

@@ -141,6 +141,26 @@ impl Cluster {
         assert_eq!(roles(self), before, "the link between {pair:?} was cut while idle");
     }
 
+    /// Kills a node of a healthy cluster. The survivors must share its leaderships.
+    pub async fn check_leader_spread(&mut self) {
+        self.wait_converged().await;
+        let led_by = |cluster: &Self, node| -> BTreeSet<GroupId> {
+            cluster.replicas_of(node).into_iter().filter(is_leader).map(|it| it.id()).collect()
+        };
+        let mut survivors = self.env.nodes.clone();
+        let killed = survivors.remove(self.rng.random_range(0..survivors.len()));
+        let orphans = led_by(self, killed);
+        self.terminate(killed, Termination::Killed);
+        sleep(IDLE_PERIOD).await;
+        let gained = |node: &NodeId| led_by(self, *node).intersection(&orphans).count();
+        let gains: Vec<usize> = survivors.iter().map(gained).collect();
+        assert!(
+            gains.iter().sum::<usize>() == orphans.len() && !gains.contains(&0),
+            "the {} leaderships of node {killed} are shared as {gains:?}",
+            orphans.len()
+        );
+    }
+
     async fn inject_faults(&mut self, deadline: Instant) {
         while let Some(due) = self.schedule.next(deadline).await {
             match due {
