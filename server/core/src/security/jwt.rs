@@ -9,6 +9,7 @@
 //! requires, so a token cannot choose how it is verified. A malformed token is rejected.
 
 mod keys;
+mod signatures;
 
 use super::user::UserName;
 use jsonwebtoken::errors::{Error, ErrorKind};
@@ -149,6 +150,7 @@ fn verify(
     keys: &KeySet,
     expected: &ExpectedClaims,
 ) -> Result<Claims, InvalidToken> {
+    signatures::install();
     let mut validation = Validation::new(header.alg);
     validation.set_issuer(&[&expected.issuer]);
     validation.set_audience(&[&expected.audience]);

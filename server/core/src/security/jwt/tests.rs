@@ -3,7 +3,6 @@
 use super::*;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use jsonwebtoken::{Algorithm, EncodingKey};
 use proptest::prelude::*;
 use ring::rand::SystemRandom;
 use ring::signature::{
@@ -265,8 +264,10 @@ fn a_key_for_encryption_or_on_another_curve_verifies_nothing() {
 fn a_token_signed_with_a_published_symmetric_key_is_rejected() {
     let secret = [7; 32];
     let keys = key_set(json!({ "keys": [{ "kty": "oct", "k": BASE64.encode(secret) }] }));
-    let key = EncodingKey::from_secret(&secret).unwrap();
-    let token = jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims(), &key).unwrap();
+    let parts = [json!({ "alg": "HS256" }), claims()].map(|part| BASE64.encode(part.to_string()));
+    let message = parts.join(".");
+    let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &secret);
+    let token = format!("{message}.{}", BASE64.encode(ring::hmac::sign(&key, message.as_bytes())));
     let checked = check(&token, &keys, &expected(), NOW);
     assert_eq!(reason(checked), "its algorithm HS256 is not a public-key algorithm");
 }
