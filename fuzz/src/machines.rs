@@ -12,11 +12,6 @@ use storage::codec::VALUE_BYTES_MAX;
 const COMMAND_BOUND: MemoryBound =
     MemoryBound { per_byte: 2000, fixed: VALUE_BYTES_MAX + (8 << 20) };
 
-/// The memory bound for an invalid metadata checkpoint. Its decoder preallocates up to
-/// `REPAIRED_BOUND_MAX`, which exceeds the codec's default limit.
-const REJECTED_IMAGE_BOUND: MemoryBound =
-    MemoryBound { fixed: (128 << 20) + (8 << 20), ..COMMAND_BOUND };
-
 /// Applies length-prefixed commands to the metadata state machine.
 pub fn metadata(input: &[u8]) {
     apply_commands(input, || MetadataMachine::new(Software::current(u32::MAX)).0);
@@ -36,12 +31,7 @@ pub fn partition(input: &[u8]) {
 pub fn checkpoints(input: &[u8]) {
     let Some((selector, state)) = input.split_first() else { return };
     match selector % 3 {
-        0 => {
-            let new_machine = || MetadataMachine::new(Software::current(u32::MAX)).0;
-            if REJECTED_IMAGE_BOUND.enforce(state.len(), || new_machine().restore(state)).is_ok() {
-                check_restore(state, new_machine);
-            }
-        }
+        0 => check_restore(state, || MetadataMachine::new(Software::current(u32::MAX)).0),
         1 => check_restore(state, || CoordinatorMachine::new().0),
         _ => check_restore(state, || PartitionMachine::with_state(ReplicatedState::default())),
     }

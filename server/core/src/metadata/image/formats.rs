@@ -23,7 +23,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use storage::codec::{decode_within, encode_versioned, version_of};
+use storage::codec::{VALUE_BYTES_MAX, decode_within, encode_versioned, version_of};
 use storage::{GroupId, planted};
 use uuid::Uuid;
 
@@ -261,6 +261,13 @@ pub(super) fn decode_image(bytes: &[u8]) -> io::Result<Image> {
     })
 }
 
+/// The decoder allocates a declared length before it reads the bytes, up to its limit. Only an input
+/// that can reach the default limit therefore gets the higher one.
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
-    decode_within::<T, REPAIRED_BOUND_MAX>(bytes)
+    // The limit counts an integer at its full width, however short its encoding is.
+    if bytes.len() <= VALUE_BYTES_MAX / size_of::<u128>() {
+        decode_within::<T, VALUE_BYTES_MAX>(bytes)
+    } else {
+        decode_within::<T, REPAIRED_BOUND_MAX>(bytes)
+    }
 }
