@@ -7,10 +7,11 @@ use crate::security::access_control::node::fetch;
 use crate::security::certificates::{connect, tls_config};
 use crate::security::secured::{admin_credentials, client, start_secured, start_secured_node};
 use client::{Call, Client, Security};
-use reqwest::{Certificate, Identity, Method};
+use reqwest::Method;
 use serde_json::json;
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -51,18 +52,37 @@ impl Site {
     }
 
     async fn assert_access(&self, identities: &[String], is_accepted: bool) {
-        let trusted = Certificate::from_pem_bundle(self.folder.read("ca.crt").as_bytes()).unwrap();
         for pem in identities {
-            // A request can stay pending if its connection is rejected right after the handshake.
-            let client = reqwest::Client::builder().timeout(std::time::Duration::from_mins(1));
-            let client = client.tls_certs_only(trusted.clone());
-            let client =
-                client.identity(Identity::from_pem(pem.as_bytes()).unwrap()).build().unwrap();
-            for node in 0..self.cluster.nodes.len() {
-                let response = client.get(self.cluster.url(node, "/v1/topics")).send().await;
-                assert_eq!(response.is_ok(), is_accepted, "{response:?}");
+            for node in &self.cluster.nodes {
+                let response = self.request_as(pem, &node.http).await;
+                if is_accepted {
+                    assert!(response.unwrap().starts_with("HTTP/1.1 "));
+                } else {
+                    let error = response.unwrap_err();
+                    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+                    assert!(matches!(cause, Some(rustls::Error::AlertReceived(_))), "{error:?}");
+                }
             }
         }
+    }
+
+    /// Sends a request without an HTTP client. TLS 1.3 rejects a client's certificate just after the
+    /// handshake, and hyper never completes a request that it queues while the connection closes
+    /// (hyperium/hyper#4122).
+    async fn request_as(&self, pem: &str, address: &str) -> io::Result<String> {
+        // The file has both the certificate and its key.
+        let identity = tempfile::tempdir().unwrap();
+        let certificate = identity.path().join("user.crt");
+        fs::write(&certificate, pem).unwrap();
+        fs::write(certificate.with_extension("key"), pem).unwrap();
+        let config = tls_config(self.folder.path(), Some(&certificate));
+        let mut stream = connect(config, "localhost", address).await?;
+        let request = "GET /v1/topics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
+        // The node may already have closed the connection. The read then returns its alert.
+        stream.write_all(request.as_bytes()).await.ok();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await?;
+        Ok(response)
     }
 }
 
