@@ -2,12 +2,13 @@
 //! promoted.
 
 use super::Feature;
+use super::consumers::log_start;
 use super::copier::COPIER;
 use super::model::{At, Log, Page, Write};
 use super::readers::Subject;
 use super::rewrites::Rewrite;
 use super::world::{OUTPUT, TOPICS, World, agree, read_whole_partition};
-use crate::copies::site::Site;
+use crate::copies::site::{CommandOutput, Site};
 use rand::RngExt;
 use rand::seq::IteratorRandom;
 use serde_json::Value;
@@ -131,22 +132,16 @@ impl World {
         self.stop_copier().await;
         self.note("cut over");
         let target = self.migrated.as_ref().unwrap();
-        // The target's retention may remove unread records before the source's does, which counts
-        // as a loss. The model checks below that nothing else is missing.
-        let expires = self.has(Feature::RetentionByTime) || self.has(Feature::RetentionBySize);
-        let losses = if expires { "--accept-loss records" } else { "" };
         // The queue may still write dead letters, or follow retention.
-        let promote = format!("promote --later-offsets rewind --repeat-jobs {losses}");
-        let promote = self.source.migration_command(&promote);
         agree("the cutover", async || {
-            let output = target.run(&promote).await;
+            let promote = "promote --later-offsets rewind --repeat-jobs";
+            let output = self.run_despite_expiry(target, promote).await;
             assert!(output.code == 0 || output.stderr.contains("still in use"), "{output:?}");
             if output.code == 0 { Ok(()) } else { Err(output.stderr) }
         })
         .await;
-        let topics = TOPICS.join("|");
-        let verify = self.source.migration_command(&format!("verify --topics {topics} {losses}"));
-        let verified = target.run(&verify).await;
+        let verify = format!("verify --topics {}", TOPICS.join("|"));
+        let verified = self.run_despite_expiry(target, &verify).await;
         assert_eq!(verified.code, 0, "{verified:?}");
         self.check_copy(target, Rewrite::Migration, None).await;
         for (at, log) in &self.model.logs {
@@ -161,6 +156,29 @@ impl World {
         if self.has(Feature::Queues) {
             self.check_migrated_queue(target).await;
         }
+    }
+
+    /// Runs a command of the migration. It may report lost records only if the target's retention is
+    /// ahead of the source's, and is then repeated with consent.
+    async fn run_despite_expiry(&self, target: &Site, command: &str) -> CommandOutput {
+        // Log starts only grow, so this order misses no difference that the command can have seen.
+        let mut source_starts = Vec::new();
+        for at in self.model.logs.keys() {
+            source_starts.push((*at, log_start(&self.source, *at).await));
+        }
+        let output = target.run(&self.source.migration_command(command)).await;
+        if !output.stderr.contains("--accept-loss records") {
+            return output;
+        }
+        let mut is_ahead = false;
+        for (at, start) in source_starts {
+            is_ahead |= log_start(target, at).await > start;
+        }
+        let expires = self.has(Feature::RetentionByTime) || self.has(Feature::RetentionBySize);
+        assert!(expires && is_ahead, "the target has expired nothing first: {output:?}");
+        target
+            .run(&self.source.migration_command(&format!("{command} --accept-loss records")))
+            .await
     }
 
     /// Reads each copy in every way, with every consumer.
