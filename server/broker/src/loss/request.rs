@@ -24,10 +24,13 @@ impl Losses {
         let error = |kind, reason: &str| Error::new(kind, format!("{}: {reason}", target.name));
         let mut refusal = None;
         let mut has_response = false;
-        // One replica may know the outcome of a transaction that another would have to abort. All
-        // requests visit the replicas in one order, so concurrent ones choose the same.
-        for accepts_doubts in [false].into_iter().chain(force.then_some(true)) {
-            let call = DiscardEntries { offset, ignores_silence: force, accepts_doubts };
+        let is_heard =
+            |node: &NodeId| *node == self.router.id() || !self.router.node().is_silent(*node);
+        // All requests visit the replicas in one order, so concurrent ones choose the same.
+        for &(ignores_silence, accepts_doubts) in
+            passes(force, target.candidates.iter().all(is_heard))
+        {
+            let call = DiscardEntries { offset, ignores_silence, accepts_doubts };
             for &node in &target.candidates {
                 match self.discard_on(node, &target, call, deadline).await? {
                     Some(Discard::Done(loss)) => return Ok(loss),
@@ -81,5 +84,19 @@ impl Losses {
 
     pub(super) fn check_level(&self) -> Result<(), String> {
         self.router.image().require_level(LOSSES_LEVEL, "a discard of damaged entries")
+    }
+}
+
+/// Returns `ignores_silence` and `accepts_doubts` for each pass over the replicas, so that a forced
+/// discard loses as little as possible.
+///
+/// A replica that still waits for another may lack entries that the other has, so those that have
+/// confirmed their loss go first. None can while a replica is silent. One replica may also know the
+/// outcome of a transaction that another would have to abort.
+fn passes(force: bool, are_all_heard: bool) -> &'static [(bool, bool)] {
+    match (force, are_all_heard) {
+        (false, _) => &[(false, false)],
+        (true, false) => &[(true, false), (true, true)],
+        (true, true) => &[(false, false), (false, true), (true, false), (true, true)],
     }
 }
