@@ -158,8 +158,8 @@ impl World {
         }
     }
 
-    /// Runs a command of the migration. It may report lost records only if the target's retention is
-    /// ahead of the source's, and is then repeated with consent.
+    /// Runs a command of the migration. It may report lost records only if the target's retention
+    /// is ahead of the source's, and is then repeated with consent.
     async fn run_despite_expiry(&self, target: &Site, command: &str) -> CommandOutput {
         // Log starts only grow, so this order misses no difference that the command can have seen.
         let mut source_starts = Vec::new();

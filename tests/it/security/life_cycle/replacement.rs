@@ -66,9 +66,9 @@ impl Site {
         }
     }
 
-    /// Sends a request without an HTTP client. TLS 1.3 rejects a client's certificate just after the
-    /// handshake, and hyper never completes a request that it queues while the connection closes
-    /// (hyperium/hyper#4122).
+    /// Sends a request without an HTTP client. TLS 1.3 rejects a client's certificate just after
+    /// the handshake, and hyper never completes a request that it queues while the connection
+    /// closes (hyperium/hyper#4122).
     async fn request_as(&self, pem: &str, address: &str) -> io::Result<String> {
         // The file has both the certificate and its key.
         let identity = tempfile::tempdir().unwrap();
