@@ -60,6 +60,9 @@ fn verifier(algorithm: Algorithm, key: &DecodingKey) -> Result<Box<dyn JwtVerifi
         Algorithm::ES256 => curve(&ECDSA_P256_SHA256_FIXED),
         Algorithm::ES384 => curve(&ECDSA_P384_SHA384_FIXED),
         Algorithm::EdDSA => curve(&ED25519),
+        Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512 => {
+            return Err(ErrorKind::InvalidAlgorithm.into());
+        }
         _ => return Err(ErrorKind::UnsupportedAlgorithm.into()),
     };
     let public_key = public_key.filter(|_| key.family() == algorithm.family());
