@@ -198,11 +198,6 @@ impl Case {
 
     /// Returns the state of the damaged nodes at the time of the damage.
     pub fn stop(self, seed: u64) -> Stop {
-        // After a crash, a damaged last entry looks like a torn write unless the journal has it.
-        // With the only other copy away, that is a known gap.
-        if self.spread.has_stale_replica() && self.place == Place::LastEntry {
-            return Stop::Clean;
-        }
         // A process does not notice the removal of an open file, and reads the journal and sled's
         // files when it starts.
         let can_run = self.file.is_segment()
