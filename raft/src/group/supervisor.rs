@@ -127,9 +127,8 @@ fn mark_broken(group: &Inner) {
     }
 }
 
-/// Returns whether anything but the time of the leader's last message has changed. That time
-/// changes with every append, and waking the supervisor for it would cost each follower a task per
-/// round.
+/// Returns whether the role or the membership has changed. The metrics also change with every
+/// append, and waking the supervisor for that would cost each follower a wakeup per round.
 fn has_changed(seen: &RaftServerMetrics<Types>, now: &RaftServerMetrics<Types>) -> bool {
     seen.vote != now.vote
         || seen.state != now.state
