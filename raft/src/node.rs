@@ -21,7 +21,7 @@ use crate::group::service::{reject, serve};
 use crate::group::stall::PendingAppends;
 use crate::group::state::{ForcedPacing, Inner as GroupInner};
 use crate::group::supervisor::{PREFERRED_LEADER_TIMEOUT, supervise};
-use crate::healing::{self, Cut, Healing, Verdict};
+use crate::healing::{self, Cut, Doubt, Healing, Verdict};
 use crate::liveness::heartbeat::Heartbeat;
 use crate::liveness::quiescence::Quiescence;
 use crate::liveness::replica::ReplicaLiveness;
@@ -393,7 +393,7 @@ impl Node {
             initial_members.push(member);
         }
         let bootstraps = spec.voters_are_common && initial_members.contains(&member);
-        let (replica, machine, lost_entries, is_new) = blocking(move || {
+        let (replica, machine, lost_entries, doubt, is_new) = blocking(move || {
             let log = store.named_log(id, &name)?;
             if spec.takes_over {
                 take_over(&log, member, Vec::new())?;
@@ -406,9 +406,11 @@ impl Node {
             replica.differences.send_replace(Differences::load(&replica.log)?);
             // Check for lost entries before openraft overwrites the recorded commit position.
             let lost_entries = LostEntries::detect(&replica.log)?;
+            let doubt = Doubt::detect(&replica.log, flush)?;
+            replica.set_doubted(doubt.map(|doubt| doubt.last));
             let machine = StateMachine::recover(&replica, machine)?;
             replica.verify_unapplied()?;
-            Ok((replica, machine, lost_entries, is_new))
+            Ok((replica, machine, lost_entries, doubt, is_new))
         })
         .await?;
         if let Some(message) = lost_entries.describe() {
@@ -437,7 +439,7 @@ impl Node {
         let raft = RaftHandle::new(raft);
         let group = self.new_group(&spec, raft, replica, lost_entries, is_new, closing);
         registry.groups.write().expect(UNPOISONED).insert(id, group.clone());
-        let supervisor = supervise(Arc::clone(&group.inner), spec.voters, is_new);
+        let supervisor = supervise(Arc::clone(&group.inner), spec.voters, is_new, doubt);
         task.start(Arc::clone(&self.inner.counters), tasks.track_future(supervisor));
         Ok(group)
     }

@@ -65,6 +65,8 @@ pub(crate) struct Replica {
     /// The position below which this replica accepts no log in an election, including its own,
     /// because it has [lost entries](crate::healing) that it may have acknowledged.
     floor: Option<Position>,
+    /// A further floor, while a [doubt](crate::healing::Doubt) about the end of the log lasts.
+    doubted: Mutex<Option<Position>>,
 }
 
 /// The durable checkpoints of a replica. One lock covers both fields, so that the checkpoint at the
@@ -112,6 +114,7 @@ impl Replica {
             is_saving_vote: AtomicBool::new(false),
             is_stopped_by_damage: AtomicBool::new(false),
             floor: None,
+            doubted: Mutex::default(),
         }
     }
 
@@ -124,7 +127,12 @@ impl Replica {
     /// Returns the floor while the log is below it. An entry of a later term, as from a new leader
     /// or a recovery, is always above it.
     pub(crate) fn unreached_floor(&self) -> Option<Position> {
-        self.floor.filter(|floor| self.log.state().last < Some(*floor))
+        let doubted = *self.doubted.lock().expect(UNPOISONED);
+        self.floor.max(doubted).filter(|floor| self.log.state().last < Some(*floor))
+    }
+
+    pub(crate) fn set_doubted(&self, floor: Option<Position>) {
+        *self.doubted.lock().expect(UNPOISONED) = floor;
     }
 
     /// Verifies the sealed entries that are not applied yet. Applying an entry reads only its batch

@@ -1,12 +1,15 @@
 //! The supervisor of each group. It watches openraft's state, publishes the role, purges the
 //! log, bootstraps a new group, and detects when the core stops.
 
+use super::handle::Group;
 use super::incomplete::hand_over_continually;
 use super::purger::purge_continually;
 use super::state::Inner;
 use crate::adapter::config::Types;
+use crate::healing::Doubt;
 use crate::role::RoleEvent;
 use crate::{Member, NodeId, NotAppended, Role};
+use futures::future::{Fuse, FutureExt};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
@@ -27,12 +30,21 @@ const FAR_FUTURE: Duration = Duration::from_hours(24);
 
 /// Runs until the group closes or its core stops. If `voters_are_common` was set, a new group
 /// already has its initial membership.
-pub(crate) async fn supervise(group: Arc<Inner>, voters: Vec<NodeId>, is_new: bool) {
+pub(crate) async fn supervise(
+    group: Arc<Inner>,
+    voters: Vec<NodeId>,
+    is_new: bool,
+    doubt: Option<Doubt>,
+) {
     let mut metrics = group.raft.server_metrics();
     let mut watermarks = group.replica.watermark.subscribe();
     let mut bootstrap_at = bootstrap_or_defer(&group, &voters, is_new).await;
     let mut purging = Box::pin(purge_continually(&group));
     let mut handing_over = Box::pin(hand_over_continually(&group));
+    let mut resolving = match doubt {
+        Some(doubt) => doubt.resolve(Group { inner: Arc::clone(&group) }).boxed().fuse(),
+        None => Fuse::terminated(),
+    };
     let mut first_election =
         (is_new && voters.first() == Some(&group.node)).then(FirstElection::new);
     loop {
@@ -52,6 +64,7 @@ pub(crate) async fn supervise(group: Arc<Inner>, voters: Vec<NodeId>, is_new: bo
             changed = watermarks.changed(), if is_taking_over || group.loss.is_missing() => if changed.is_err() { break },
             () = &mut purging => break,
             () = &mut handing_over => break,
+            () = &mut resolving => {}
             () = sleep_until(first_election.as_ref().map_or(far_future, |it| it.next_attempt)), if first_election.is_some() => {
                 // An error means that the core has stopped, which is reported after the loop.
                 drop(group.raft.elect(true).await);

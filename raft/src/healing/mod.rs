@@ -9,9 +9,11 @@
 //! - Entries are reported as lost only after every other replica has confirmed that it lacks them.
 
 mod calls;
+mod doubt;
 mod rules;
 
 pub(crate) use calls::serve;
+pub(crate) use doubt::Doubt;
 
 use crate::adapter::log_store::blocking;
 use crate::offline::stored_vote;
@@ -19,7 +21,7 @@ use crate::transport::{NodeId, Transport};
 use calls::{Peer, REQUEST_ENTRIES_MAX};
 use futures::future::join_all;
 pub use rules::Cut;
-use rules::{Report, TailPlan};
+use rules::{Report, TailPlan, has_purged};
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
@@ -37,6 +39,8 @@ pub enum Verdict {
         damage: Damage,
         /// The replicas that did not respond, or whose entries cannot be used.
         silent: Vec<NodeId>,
+        /// Whether all of those have purged the entries, so that none will provide them.
+        is_purged: bool,
     },
     /// No replica has the damaged entries.
     Lost(Damage),
@@ -109,7 +113,9 @@ impl<'a> Healing<'a> {
         } else if self.uncertain.is_empty() {
             Verdict::Lost(damage)
         } else {
-            Verdict::Waiting { damage, silent: self.uncertain.into_iter().collect() }
+            let silent: Vec<NodeId> = self.uncertain.into_iter().collect();
+            let is_purged = rules::is_purged_on(&silent, &damage, &self.reports);
+            Verdict::Waiting { damage, silent, is_purged }
         }
     }
 
@@ -226,8 +232,4 @@ impl<'a> Healing<'a> {
         let (store, group) = (self.store.clone(), self.group);
         blocking(move || work(&store, group)).await
     }
-}
-
-fn has_purged(log: &Outline, index: Index) -> bool {
-    log.purged.is_some_and(|purged| purged.index >= index)
 }

@@ -15,7 +15,7 @@
 
 use crate::transport::NodeId;
 use serde::{Deserialize, Serialize};
-use storage::damage::Outline;
+use storage::damage::{Damage, Outline};
 use storage::{Index, Position, Term};
 
 /// The holes at which a stopped log may be cut, if the leader has purged or replaced their entries.
@@ -91,6 +91,19 @@ pub(super) fn is_same_entry(own: &Outline, other: &Outline, position: Position) 
     position.index < common_end(own, other) && term == Some(position.term)
 }
 
+pub(super) fn has_purged(log: &Outline, index: Index) -> bool {
+    log.purged.is_some_and(|purged| purged.index >= index)
+}
+
+/// Returns whether all of `nodes` have purged the start of every hole.
+pub(super) fn is_purged_on(nodes: &[NodeId], damage: &Damage, reports: &Reports) -> bool {
+    let (Some(last), None) = (damage.holes.last(), damage.tail) else { return false };
+    let mut listed = reports.iter().filter(|(node, _)| nodes.contains(node));
+    listed.all(|(_, report)| {
+        report.as_ref().is_some_and(|report| has_purged(&report.outline, last.entries.start))
+    })
+}
+
 /// Returns the log of a leader that has every committed entry which a replica with a vote of term
 /// `voted` can have acknowledged.
 pub(super) fn leader_since(voted: Term, reports: &Reports) -> Option<(NodeId, &Outline)> {
@@ -145,7 +158,7 @@ pub(super) fn plan_tail(own: &Outline, voted: Term, reports: &Reports) -> TailPl
 mod tests {
     use super::*;
     use storage::Offset;
-    use storage::damage::LostTail;
+    use storage::damage::{Hole, LostTail};
 
     fn at(term: u64, index: u64) -> Position {
         Position::new(Term::new(term), Index::new(index))
@@ -165,6 +178,28 @@ mod tests {
             (Cut::Anywhere, 3, true),
         ] {
             assert_eq!(cut.is_allowed(&log(&[(1, 9)]), Index::new(hole_end)), expected, "{cut:?}");
+        }
+    }
+
+    #[test]
+    fn holes_count_as_purged_only_if_no_replica_may_still_have_one() {
+        let hole = |index| Hole {
+            segment: Index::ZERO,
+            entries: Index::new(index)..Index::new(index + 1),
+            offsets: Offset::ZERO..Offset::ZERO,
+            header: None,
+            term: Term::new(1),
+            later_terms: Vec::new(),
+        };
+        let damage = Damage { holes: vec![hole(3), hole(7)], tail: None };
+        let purged_to = |index| {
+            let outline = Outline { purged: Some(at(1, index)), ..Outline::default() };
+            Some(Report { outline, running: None })
+        };
+        for (third, expected) in [(purged_to(7), true), (purged_to(6), false), (None, false)] {
+            let nodes = [NodeId(2), NodeId(3)];
+            let reports = [(nodes[0], purged_to(9)), (nodes[1], third)];
+            assert_eq!(is_purged_on(&nodes, &damage, &reports), expected, "{reports:?}");
         }
     }
 

@@ -6,7 +6,7 @@
 //! Within a log, only a write and the replacement of a sealed segment may overlap a barrier. Reads
 //! may come from any thread at any time.
 
-use crate::{GroupId, Header, Index, MemoryPart, Offset, StoredEntry};
+use crate::{GroupId, Header, Index, MemoryPart, Offset, Position, StoredEntry};
 use batches::{BatchRead, ReadPlan, Span, Verdict};
 use bytes::Bytes;
 use repair::{Rebuild, Search};
@@ -301,6 +301,12 @@ pub trait Engine: Send + Sync + 'static {
     #[doc(hidden)]
     fn has_lost_end(&self, segment: SegmentId) -> io::Result<bool> {
         Ok(!self.segments(segment.group)?.contains(&segment))
+    }
+
+    /// Returns the last entry of the torn tail that [`Engine::recover`] has truncated, if known.
+    #[doc(hidden)]
+    fn torn_end(&self, _segment: SegmentId) -> Option<Position> {
+        None
     }
 
     /// Returns the disk space allocated to the group, as `du` reports it, not the apparent size.

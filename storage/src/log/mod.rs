@@ -52,6 +52,7 @@ use rewrite::Rewritten;
 pub(crate) use shared::{RunPending, SharedLogResources};
 pub use thinning::surplus_checkpoints;
 
+use crate::engine::SegmentId;
 use crate::engine::batches::ReadPlan;
 use crate::pack::PackIndex;
 use crate::state::group_key;
@@ -342,6 +343,13 @@ impl Log {
     /// Returns the last saved committed position, even if the log no longer contains that entry.
     pub fn saved_committed(&self) -> io::Result<Option<Position>> {
         self.core.saved_committed()
+    }
+    /// Returns the last entry of the torn tail that was truncated when the log was opened. Damage
+    /// to an acknowledged write looks the same.
+    #[doc(hidden)]
+    pub fn torn_end(&self) -> Option<Position> {
+        let first = self.core.lock().catalogue.active.as_ref()?.first;
+        self.core.shared.engine.torn_end(SegmentId { group: self.group(), first })
     }
     /// Stores the state machine's checkpoint as of `position` durably. Any size up to 16 MiB.
     pub fn put_checkpoint(&self, position: Position, state: &[u8]) -> io::Result<()> {

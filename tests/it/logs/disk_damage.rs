@@ -233,10 +233,9 @@ async fn a_move_keeps_the_intact_replicas_until_the_remaining_one_is_healed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_whose_damaged_entries_the_others_have_purged_is_rebuilt() {
+async fn a_replica_whose_damaged_entries_the_others_have_purged_is_rebuilt_without_delay() {
     let mut cluster = start_with_records(3).await;
     cluster.wait_until_in_sync("t").await;
-    ottla_json(&cluster, 0, &["config", "set", "repair-after-ms", "5000"]).await;
     let old = [0, 1].map(|node| first_segment(&cluster, node).parent().unwrap().to_owned());
     cluster.terminate(2).await;
     destroy_record(&cluster, 2, 38);

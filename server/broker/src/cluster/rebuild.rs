@@ -27,6 +27,9 @@ use tokio::time::{Instant, sleep};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The further pause after a request, for which the controller measures every log.
 const REQUEST_PAUSE: Duration = Duration::from_secs(4);
+/// The longest delay for a stopped replica whose damaged entries the others have purged. It cannot
+/// be healed, so it only gets the time to reopen, which succeeds if a checkpoint covers the damage.
+const UNHEALABLE_DELAY_MAX: Duration = Duration::from_secs(10);
 
 impl Cluster {
     /// Requests the replacement of local replicas that have been damaged for `repair-after-ms`.
@@ -47,12 +50,19 @@ impl Cluster {
                 .map(|it| self.router.node().stopped_by(it))
                 .concat();
             let running = self.running_damaged();
-            waiting =
-                stopped.into_iter().chain(running.iter().map(|(id, _)| *id)).map(since).collect();
+            waiting = stopped
+                .iter()
+                .copied()
+                .chain(running.iter().map(|(id, _)| *id))
+                .map(since)
+                .collect();
             let unhealed = waiting.iter().filter(|(_, since)| since.elapsed() >= CHECK_INTERVAL);
             self.hand_over_damaged(&image, unhealed.map(|((group, _), _)| *group).collect()).await;
             let mut due = Vec::new();
             for ((group, member), since) in &mut waiting {
+                let is_unhealable =
+                    stopped.contains(group) && self.healer.is_purged_elsewhere(*group);
+                let delay = if is_unhealable { delay.min(UNHEALABLE_DELAY_MAX) } else { delay };
                 if delay.is_zero() || since.elapsed() < delay {
                     continue;
                 }

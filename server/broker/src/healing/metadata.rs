@@ -42,12 +42,12 @@ pub(crate) async fn open_metadata(
                 verdict = heal_until(node, peers, deadline).await?;
                 continue;
             }
-            Verdict::Waiting { damage, silent } if damage.tail.is_some() => format!(
+            Verdict::Waiting { damage, silent, .. } if damage.tail.is_some() => format!(
                 "{}; keep this directory and start the other nodes. If a majority has lost the end \
                  of this log, run `ottla recover metadata --damaged NODES` on the node that has not",
                 describe_wait(&damage, &silent)
             ),
-            Verdict::Waiting { damage, silent } => format!(
+            Verdict::Waiting { damage, silent, .. } => format!(
                 "{}; keep this directory and start the other nodes, or see `ottla recover metadata` \
                  if they are lost",
                 describe_wait(&damage, &silent)

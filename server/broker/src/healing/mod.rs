@@ -1,7 +1,7 @@
 //! Heals the damaged logs of this node, from other replicas and from the tier.
 //!
 //! Healing deletes nothing, so it starts at once. A replica that it cannot heal is
-//! [replaced](crate::cluster) after `repair-after-ms`, or waits until an operator accepts the loss.
+//! [replaced](crate::cluster), or waits until an operator accepts the loss.
 
 mod metadata;
 pub(crate) mod tier;
@@ -169,7 +169,7 @@ impl Healer {
         };
         peers.retain(|node| *node != self.router.id() && image.broker(*node).is_some());
         if !uses_peers && !peers.is_empty() {
-            return Ok(Verdict::Waiting { damage: found.clone(), silent: peers });
+            return Ok(Verdict::Waiting { damage: found.clone(), silent: peers, is_purged: false });
         }
         let has_records = group != METADATA_GROUP && !image.is_coordinator(group);
         let cut = if has_records { Cut::Never } else { Cut::Anywhere };
@@ -258,6 +258,11 @@ impl Healer {
         self.verdicts.lock().clone()
     }
 
+    /// Returns whether the other replicas have purged the damaged entries of a log.
+    pub(crate) fn is_purged_elsewhere(&self, group: GroupId) -> bool {
+        matches!(self.verdicts.lock().get(&group), Some(Verdict::Waiting { is_purged: true, .. }))
+    }
+
     /// Adds the offsets and the remedy to the reasons why replicas are stopped or damaged.
     pub(crate) fn explain(&self, reasons: &mut [(GroupId, String)]) {
         let verdicts = self.verdicts.lock();
@@ -277,11 +282,17 @@ impl Healer {
 fn explain(image: &Image, group: GroupId, verdict: &Verdict) -> String {
     let damage = match verdict {
         Verdict::Intact => return "the log is intact".to_owned(),
-        Verdict::Waiting { damage, silent } if damage.tail.is_some() => {
+        Verdict::Waiting { damage, is_purged: true, .. } => {
+            return format!(
+                "{damage}, and the other replicas have purged them; this replica purges them too \
+                 or is replaced, or see `ottla recover plan` if there is no leader"
+            );
+        }
+        Verdict::Waiting { damage, silent, .. } if damage.tail.is_some() => {
             let wait = describe_wait(damage, silent);
             return format!("{wait}; if every node runs and this lasts, see `ottla recover plan`");
         }
-        Verdict::Waiting { damage, silent } => return describe_wait(damage, silent),
+        Verdict::Waiting { damage, silent, .. } => return describe_wait(damage, silent),
         Verdict::Lost(damage) => damage,
     };
     let offset =

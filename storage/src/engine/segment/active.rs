@@ -4,8 +4,8 @@ use super::extent::Extent;
 use super::file::SegmentFile;
 use super::frame::{Batches, FrameWriteBatch, to_u64, to_usize};
 use super::sealed::SealedSegmentHandle;
-use crate::Index;
 use crate::engine::Frame;
+use crate::{Index, Position};
 use parking_lot::Mutex;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -20,11 +20,13 @@ pub(super) struct ActiveSegmentWriter {
     /// The fixed length of the file, so that an append does not have to update the file size.
     segment_bytes: u64,
     writer: Mutex<()>,
+    /// The last entry of the torn tail that recovery has truncated.
+    pub(super) torn_end: Option<Position>,
 }
 
 impl ActiveSegmentWriter {
     pub(super) fn new(file: Arc<SegmentFile>, segment_bytes: u64) -> Self {
-        Self { file, segment_bytes, writer: Mutex::new(()) }
+        Self { file, segment_bytes, writer: Mutex::new(()), torn_end: None }
     }
 
     pub(super) fn file(&self) -> &Arc<SegmentFile> {

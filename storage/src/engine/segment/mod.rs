@@ -54,7 +54,9 @@ use super::{
 };
 use crate::disk::{Disk, DiskFile};
 use crate::finding::{Finding, Restart};
-use crate::{Fault, GroupId, Header, Index, MemoryPart, Offset, StoreMemory, StoredEntry};
+use crate::{
+    Fault, GroupId, Header, Index, MemoryPart, Offset, Position, StoreMemory, StoredEntry,
+};
 use active::ActiveSegmentWriter;
 use barrier::sync_each;
 use extent::Extent;
@@ -449,7 +451,7 @@ impl SegmentEngine {
             file.sync_data()?;
         }
         let end = scan.extent.end.position;
-        let active = self.new_writer(header, file, scan.extent);
+        let mut active = self.new_writer(header, file, scan.extent);
         match decision {
             TailRecoveryDecision::Intact => {}
             TailRecoveryDecision::Truncate { after } => {
@@ -457,6 +459,7 @@ impl SegmentEngine {
                 let later = scan.observations.has_later_frames;
                 let stop = scan.observations.stop;
                 tracing::warn!(%path, byte = end, ?after, ?stop, later, "truncating a torn tail");
+                active.torn_end = scan.torn_end;
                 active.truncate_to_extent()?;
             }
             TailRecoveryDecision::Reject { .. } if on_corruption == OnCorruption::Truncate => {
@@ -747,6 +750,13 @@ impl Engine for SegmentEngine {
         match FileSearch::open(file, segment)? {
             Some(search) => Ok(is_short && search.ends_within_frame()?),
             None => Ok(true),
+        }
+    }
+
+    fn torn_end(&self, segment: SegmentId) -> Option<Position> {
+        match self.slot(segment).ok()? {
+            SegmentSlot::Active(active) => active.torn_end,
+            SegmentSlot::Sealed(_) => None,
         }
     }
 

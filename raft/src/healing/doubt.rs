@@ -1,0 +1,120 @@
+//! Keeps a replica from voting as if it never had the entries that its log lacks after a crash.
+//!
+//! A torn write looks like damage to the last acknowledged one, and a saved commit position may be
+//! ahead of the log. Both are normal after a power cut, so the log opens. The replica still votes
+//! for no log below those entries, including its own, while another voter may have them.
+//!
+//! | the other voters | floor |
+//! |---|---|
+//! | all have responded | the last of the entries that any of them has |
+//! | one is silent, for less than [`WAIT_MAX`] | the last of the entries |
+//! | one is silent for longer | the last entry that a majority is known to have synced |
+
+use super::calls::Peer;
+use crate::group::handle::Group;
+use futures::future::join_all;
+use std::io;
+use std::time::Duration;
+use storage::{FlushPolicy, Log, Position};
+use tokio::time::{Instant, sleep, timeout};
+
+/// How long a replica waits for entries that may exist nowhere. Without a limit, a power cut from
+/// which one node does not return would stop every partition that was being written.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+/// The first and the longest pause before the other voters are asked.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// How long a voter may take to respond, so that a hung one does not extend the wait by much.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The evidence of entries after the end of a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Doubt {
+    /// The last entry that the replica may have acknowledged.
+    pub(crate) last: Position,
+    /// The last entry that a majority has synced. Waiting for it blocks no election unless a disk
+    /// has lost it, because every quorum has a member of that majority.
+    synced: Option<Position>,
+}
+
+impl Doubt {
+    /// Examines a newly opened log, before openraft overwrites its commit position.
+    pub(crate) fn detect(log: &Log, policy: FlushPolicy) -> io::Result<Option<Self>> {
+        let committed = log.saved_committed()?;
+        let synced = committed.filter(|_| policy == FlushPolicy::Always);
+        let last = committed.max(log.torn_end()).filter(|last| Some(*last) > log.state().last);
+        Ok(last.map(|last| Self { last, synced }))
+    }
+
+    /// Implements the table in the module documentation. `ends` has the last entries of the other
+    /// voters, unless one is silent.
+    fn floor(self, ends: Option<&[Option<Position>]>, waited: Duration) -> Option<Position> {
+        match ends {
+            Some(ends) => Some(self.last).min(ends.iter().copied().max().flatten()),
+            None if waited < WAIT_MAX => Some(self.last),
+            None => self.synced,
+        }
+    }
+
+    /// Lowers the replica's floor as the other voters respond, until its log has reached it.
+    pub(crate) async fn resolve(self, group: Group) {
+        let replica = &group.inner.replica;
+        let started_at = Instant::now();
+        let mut pause = PAUSE_MIN;
+        let mut floor = Some(self.last);
+        while replica.log.state().last < floor {
+            let ends = ends_of_other_voters(&group).await;
+            let lowered = floor.min(self.floor(ends.as_deref(), started_at.elapsed()));
+            if ends.is_none() && lowered < floor && replica.log.state().last < floor {
+                tracing::warn!(
+                    "{}: continuing without the entries up to {}, which a crash has torn or lost; \
+                     a replica that may have them has not responded for {WAIT_MAX:?}",
+                    group.name(),
+                    self.last.index
+                );
+            }
+            floor = lowered;
+            replica.set_doubted(floor);
+            sleep(pause).await;
+            pause = PAUSE_MAX.min(2 * pause);
+        }
+        replica.set_doubted(None);
+    }
+}
+
+async fn ends_of_other_voters(group: &Group) -> Option<Vec<Option<Position>>> {
+    let (voters, _) = group.members();
+    let others = voters.into_iter().filter(|node| *node != group.member().node);
+    let ends = others.map(|node| async move {
+        let peer = Peer { transport: &group.inner.transport, node, group: group.id() };
+        let report = timeout(REPORT_TIMEOUT, peer.report()).await.ok()??;
+        Some(report.outline.last())
+    });
+    join_all(ends).await.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use storage::{Index, Term};
+
+    #[test]
+    fn a_floor_stays_while_another_voter_may_have_its_entry() {
+        let at = |index| Position::new(Term::new(2), Index::new(index));
+        for (synced, ends, waited, expected) in [
+            (Some(7), Some(vec![]), Duration::ZERO, None),
+            (Some(7), Some(vec![Some(5), None]), Duration::ZERO, Some(5)),
+            (None, Some(vec![Some(5), Some(8)]), Duration::ZERO, Some(8)),
+            (None, Some(vec![Some(5), Some(12)]), WAIT_MAX, Some(9)),
+            (None, None, Duration::ZERO, Some(9)),
+            (None, None, WAIT_MAX, None),
+            (Some(7), None, WAIT_MAX, Some(7)),
+        ] {
+            let doubt = Doubt { last: at(9), synced: synced.map(at) };
+            let ends: Option<Vec<_>> =
+                ends.map(|ends| ends.into_iter().map(|end| end.map(at)).collect());
+            let floor = doubt.floor(ends.as_deref(), waited);
+            assert_eq!(floor, expected.map(at), "{doubt:?} {ends:?} {waited:?}");
+        }
+    }
+}
