@@ -102,7 +102,7 @@ class Settings:
 
 
 def measure(program: Path, cluster: Cluster, cell: str, settings: Settings) -> dict:
-    with closing(fsyncs.counter()) as counter:
+    with closing(fsyncs.counter(cluster.record_files)) as counter:
         return watched(program, cluster, cell, settings, counter)
 
 
@@ -167,6 +167,7 @@ def watched(program: Path, cluster: Cluster, cell: str, settings: Settings, coun
         "broker_cpu_per_million": brokers / millions,
         "client_cpu_per_million": clients / millions,
         "fsyncs_per_thousand": per_thousand,
+        "fsyncs_counted_by": counter.name,
         "written_per_byte": written / (result["records"] * RECORD_BYTES),
         "tier_proven": cell == "catch-up" or proves(cluster.tier, per_thousand, under_way),
         # Cores that neither brokers nor load used: other work on the machine, and the kernel's own.

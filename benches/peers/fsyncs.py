@@ -3,10 +3,11 @@
 With tracefs (root; `mount -t tracefs nodev /sys/kernel/tracing`) the kernel counts during the
 measured window itself and nobody notices: only these calls are events, and only their number is
 read. Without it strace is attached for a short tail after the window, because it slows what it
-watches.
+watches. Only strace can tell the files apart.
 """
 
 import os
+import re
 import signal
 import subprocess
 import tempfile
@@ -65,12 +66,15 @@ class Strace:
     name = "strace"
     in_window = False
 
+    def __init__(self, files: str) -> None:
+        self.files = files
+
     def watch(self, pids: list[int]) -> None:
         self.pids = pids
 
     def begin(self) -> None:
         self.output = tempfile.NamedTemporaryFile(mode="r")
-        command = ["strace", "-f", "-q", "-c", "-o", self.output.name]
+        command = ["strace", "-f", "-q", "-y", "-o", self.output.name]
         command += ["-e", f"trace={','.join(CALLS)}"]
         for pid in self.pids:
             command += ["-p", str(pid)]
@@ -85,9 +89,9 @@ class Strace:
     def end(self) -> int:
         self.process.send_signal(signal.SIGINT)
         self.process.wait()
-        # The columns: share of time, seconds, microseconds a call, calls, errors if there are any, name.
-        rows = (line.split() for line in self.output)
-        return sum(int(row[3]) for row in rows if row and row[-1] in CALLS)
+        # A call that another thread interrupts has a second line, without the parenthesis.
+        call = re.compile(rf"\b({'|'.join(CALLS)})\(.*({self.files})")
+        return sum(1 for line in self.output if call.search(line))
 
     def close(self) -> None:
         """Nothing is left."""
@@ -96,5 +100,6 @@ class Strace:
 Counter = Tracefs | Strace
 
 
-def counter() -> Counter:
-    return Tracefs() if os.access(TRACING / "instances", os.W_OK) else Strace()
+def counter(files: str = "") -> Counter:
+    """Returns a counter of all calls, or of those on the paths that match `files`."""
+    return Tracefs() if not files and os.access(TRACING / "instances", os.W_OK) else Strace(files)

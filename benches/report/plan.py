@@ -15,8 +15,6 @@ KEYED_CELLS = (
 )
 ROUNDS = 3
 FULL_TIMING = f"--duration 15 --warm-max 600 --rounds {ROUNDS}"
-# The short plan runs all rounds on one cluster, so only the first needs a long warm-up.
-LATER_WARM_UP_SECONDS_MAX = 15
 
 
 @dataclass(frozen=True)
@@ -45,15 +43,10 @@ class Peer:
     options: str = ""
     short_seconds: int = 5
 
-    def short_steps(self) -> list[str]:
-        parts = (step.rpartition(":") for step in self.steps)
-        later = [f"{load}:{min(int(seconds), LATER_WARM_UP_SECONDS_MAX)}" for load, _, seconds in parts]
-        return [*self.steps, *later * (ROUNDS - 1)]
-
     def arguments(self, short: bool) -> list[str]:
         """Returns no arguments if the plan has no step for this system."""
         full = dict.fromkeys([*(step.rpartition(":")[0] for step in self.steps), *self.more_steps])
-        steps = ",".join(self.short_steps() if short else full)
+        steps = ",".join(self.steps * ROUNDS if short else full)
         timing = f"--duration {self.short_seconds} --warm 3 --rounds 1" if short else FULL_TIMING
         return f"--only {self.name} --steps {steps} {self.options} {timing}".split() if steps else []
 

@@ -31,6 +31,8 @@ class Cluster:
     tiers: tuple[str, ...]
     #: How long it is loaded at the least before it is measured.
     warm_seconds_min = 0.0
+    #: A pattern for the paths that hold records, if the system also syncs other files periodically.
+    record_files: str = ""
     #: Ports that a node needs; the first is the one clients use.
     ports_of_a_node = 2
     #: The positions of the ports that other nodes connect to.

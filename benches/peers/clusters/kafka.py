@@ -20,6 +20,7 @@ class Kafka(Cluster):
     # Its compiler is at work for as long.
     warm_seconds_min = 15.0
     tiers = ("leader-cache", "majority-cache", "majority-fsync")
+    record_files = r"/data/(?!__cluster_metadata)[^/]+/\d+\.log"
     ports_of_a_node = 3
     peer_ports = (1, 2)
 

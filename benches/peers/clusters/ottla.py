@@ -8,6 +8,7 @@ from .cluster import Cluster, answers
 class Ottla(Cluster):
     name = "ottla"
     tiers = ("leader-cache", "majority-cache", "majority-fsync")
+    record_files = r"/data/(journal|segments/[1-9]\d*/)"
 
     def listeners(self, at: int) -> dict[str, str]:
         http, peer = (f"127.0.0.1:{port}" for port in self.ports[at])
