@@ -293,7 +293,11 @@ impl Server {
                     return Failure { why: reason, cause: Cause::Disk(fault) };
                 }
                 if let Some((fault, reason)) = self.broker.cluster().metadata_failure() {
-                    let reason = format!("the metadata cannot be persisted: {reason}");
+                    let mut reason = format!("the metadata cannot be persisted: {reason}");
+                    if fault == Some(Fault::Damaged) {
+                        reason
+                            .push_str("; restart the node to repair this log, and check its disk");
+                    }
                     return Failure { why: reason, cause: fault.map_or(Cause::Other, Cause::Disk) };
                 }
             }

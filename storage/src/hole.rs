@@ -116,6 +116,12 @@ impl Damage {
     pub fn is_empty(&self) -> bool {
         self.holes.is_empty() && self.tail.is_none()
     }
+
+    /// Returns the adjacent holes that no intact entry of `log` follows, joined into one.
+    pub fn at_end(&self, log: &Outline) -> Option<Hole> {
+        let last = Hole::join(&self.holes).pop()?;
+        log.last().is_none_or(|end| end.index < last.entries.end).then_some(last)
+    }
 }
 
 impl fmt::Display for Damage {

@@ -55,6 +55,10 @@ pub(crate) struct Healing<'a> {
     reports: Vec<(NodeId, Option<Report>)>,
     /// The replicas that may have an entry which they did not provide.
     uncertain: BTreeSet<NodeId>,
+    /// The holes at the end of the log.
+    end: Option<Hole>,
+    /// Whether another replica has stand-ins that do not [fit](rules::fits_end) those holes.
+    is_end_replaced: bool,
 }
 
 impl<'a> Healing<'a> {
@@ -66,6 +70,8 @@ impl<'a> Healing<'a> {
             own: Outline::default(),
             reports: Vec::new(),
             uncertain: BTreeSet::new(),
+            end: None,
+            is_end_replaced: false,
         }
     }
 
@@ -76,6 +82,7 @@ impl<'a> Healing<'a> {
             return Ok(Verdict::Intact);
         }
         self.own = self.on_disk(Store::outline).await?;
+        self.end = found.at_end(&self.own);
         let peers: Vec<Peer<'_>> = peers.iter().map(|node| self.peer(*node)).collect();
         let reports = join_all(peers.iter().map(Peer::report)).await;
         self.reports = peers.iter().map(|peer| peer.node).zip(reports).collect();
@@ -86,14 +93,16 @@ impl<'a> Healing<'a> {
         let voted = self.on_disk(stored_vote).await?.map_or(Term::ZERO, |vote| vote.term);
         let mut damage = self.on_disk(Store::damage).await?;
         // The outline is read again, because the entries that were just filled in must stay too.
+        let end = damage.at_end(&self.on_disk(Store::outline).await?).map(|end| end.entries.start);
+        let replaced_end = end.filter(|_| self.is_end_replaced);
         if let Some(hole) = damage.holes.first()
-            && cut.is_allowed(&self.on_disk(Store::outline).await?, hole.entries.end)
-            && let Some((from, floor)) = self.cut_at(hole, voted).await
+            && cut.is_allowed(hole.entries.start, end)
+            && let Some((from, floor)) = self.cut_at(hole, voted, replaced_end).await
         {
             self.on_disk(move |store, group| store.cut_damaged(group, from, floor)).await?;
             damage = self.on_disk(Store::damage).await?;
         } else if let Some(tail) = damage.tail {
-            self.resolve_tail(tail.from, voted).await?;
+            self.resolve_tail(replaced_end.unwrap_or(tail.from), voted).await?;
             damage = self.on_disk(Store::damage).await?;
         }
         Ok(self.verdict(&found, damage))
@@ -120,11 +129,16 @@ impl<'a> Healing<'a> {
     }
 
     /// Returns the start of `hole` and a floor, if the leader has purged or replaced its entries.
-    async fn cut_at(&self, hole: &Hole, voted: Term) -> Option<(Index, Position)> {
+    async fn cut_at(
+        &self,
+        hole: &Hole,
+        voted: Term,
+        replaced_end: Option<Index>,
+    ) -> Option<(Index, Position)> {
         let (node, leader) = rules::leader_since(voted, &self.reports)?;
         let from = hole.entries.start;
         let common_end = rules::common_end(&self.own, leader);
-        if !has_purged(leader, from) && from < common_end {
+        if !has_purged(leader, from) && from < common_end && replaced_end != Some(from) {
             return None;
         }
         // The cut deletes intact entries, so the leader's copies of them are verified first.
@@ -203,6 +217,13 @@ impl<'a> Healing<'a> {
             let offered = entries.len();
             if !planted!(HealedFromOtherHistory) {
                 entries.retain(|it| rules::is_same_entry(&self.own, outline, it.header.position));
+            }
+            let is_misfit = |entry: &StoredEntry| {
+                self.end.as_ref().is_some_and(|end| !rules::fits_end(end, &entry.header))
+            };
+            if let Some(misfit) = entries.iter().position(is_misfit) {
+                entries.truncate(misfit);
+                self.is_end_replaced = true;
             }
             if entries.len() < offered || has_purged(outline, range.start) {
                 uncertain.push(*node);

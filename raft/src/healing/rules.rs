@@ -15,25 +15,26 @@
 
 use crate::transport::NodeId;
 use serde::{Deserialize, Serialize};
-use storage::damage::{Damage, Outline};
-use storage::{Index, Position, Term};
+use storage::damage::{Damage, Hole, Outline};
+use storage::{Header, Index, Position, Term};
 
 /// The holes at which a stopped log may be cut, if the leader has purged or replaced their entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cut {
     /// The log is not cut.
     Never,
-    /// Only a hole that no entry follows, because the log may have the last copy of its records.
+    /// Only a hole that no intact entry follows, because that may be the last copy of its records.
     AtEnd,
     /// Any hole, because a snapshot replaces commands.
     Anywhere,
 }
 
 impl Cut {
-    pub(super) fn is_allowed(self, log: &Outline, hole_end: Index) -> bool {
+    /// `damaged_end` is the index from which the log has only holes.
+    pub(super) fn is_allowed(self, from: Index, damaged_end: Option<Index>) -> bool {
         match self {
             Self::Never => false,
-            Self::AtEnd => log.last().is_none_or(|last| last.index < hole_end),
+            Self::AtEnd => damaged_end == Some(from),
             Self::Anywhere => true,
         }
     }
@@ -89,6 +90,16 @@ pub(super) fn is_same_entry(own: &Outline, other: &Outline, position: Position) 
     // The other log may have been truncated since its outline was taken.
     let term = other.terms.iter().find(|(_, last)| *last >= position.index).map(|(term, _)| *term);
     position.index < common_end(own, other) && term == Some(position.term)
+}
+
+/// Returns whether an entry leaves the end of the log at its offset. A replica with a longer log
+/// spreads the offsets of a discard over more stand-ins, of which a part may not.
+pub(super) fn fits_end(end: &Hole, header: &Header) -> bool {
+    if header.position.index.next() == end.entries.end {
+        header.next_offset() == end.offsets.end
+    } else {
+        header.next_offset() <= end.offsets.end
+    }
 }
 
 pub(super) fn has_purged(log: &Outline, index: Index) -> bool {
@@ -157,8 +168,9 @@ pub(super) fn plan_tail(own: &Outline, voted: Term, reports: &Reports) -> TailPl
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::ops::Range;
     use storage::Offset;
-    use storage::damage::{Hole, LostTail};
+    use storage::damage::LostTail;
 
     fn at(term: u64, index: u64) -> Position {
         Position::new(Term::new(term), Index::new(index))
@@ -169,29 +181,47 @@ mod tests {
         Outline { terms: terms.collect(), ..Outline::default() }
     }
 
+    /// Returns a hole in a log whose entries have ten offsets each.
+    fn hole(entries: Range<u64>) -> Hole {
+        Hole {
+            segment: Index::ZERO,
+            entries: Index::new(entries.start)..Index::new(entries.end),
+            offsets: Offset::new(10 * entries.start)..Offset::new(10 * entries.end),
+            header: None,
+            term: Term::new(1),
+            later_terms: Vec::new(),
+        }
+    }
+
     #[test]
     fn a_cut_at_the_end_deletes_no_entry() {
-        for (cut, hole_end, expected) in [
-            (Cut::Never, 12, false),
-            (Cut::AtEnd, 10, true),
-            (Cut::AtEnd, 9, false),
-            (Cut::Anywhere, 3, true),
+        for (cut, holes, expected) in [
+            (Cut::Never, vec![hole(5..10)], false),
+            (Cut::AtEnd, vec![hole(5..10)], true),
+            (Cut::AtEnd, vec![hole(5..6), hole(6..10)], true),
+            (Cut::AtEnd, vec![hole(5..6), hole(7..10)], false),
+            (Cut::AtEnd, vec![hole(5..9)], false),
+            (Cut::Anywhere, vec![hole(5..6)], true),
         ] {
-            assert_eq!(cut.is_allowed(&log(&[(1, 9)]), Index::new(hole_end)), expected, "{cut:?}");
+            let damage = Damage { holes, tail: None };
+            let end = damage.at_end(&log(&[(1, 9)])).map(|end| end.entries.start);
+            assert_eq!(cut.is_allowed(Index::new(5), end), expected, "{cut:?} {damage:?}");
+        }
+    }
+
+    #[test]
+    fn the_stand_ins_of_a_longer_log_do_not_move_the_end() {
+        for (discarded, own, expected) in
+            [(5..8, 5..8, true), (5..6, 5..8, true), (5..9, 5..8, false), (5..9, 5..6, false)]
+        {
+            let header = hole(discarded).stand_in(Index::new(5)).header;
+            assert_eq!(fits_end(&hole(own), &header), expected, "{header:?}");
         }
     }
 
     #[test]
     fn holes_count_as_purged_only_if_no_replica_may_still_have_one() {
-        let hole = |index| Hole {
-            segment: Index::ZERO,
-            entries: Index::new(index)..Index::new(index + 1),
-            offsets: Offset::ZERO..Offset::ZERO,
-            header: None,
-            term: Term::new(1),
-            later_terms: Vec::new(),
-        };
-        let damage = Damage { holes: vec![hole(3), hole(7)], tail: None };
+        let damage = Damage { holes: vec![hole(3..4), hole(7..8)], tail: None };
         let purged_to = |index| {
             let outline = Outline { purged: Some(at(1, index)), ..Outline::default() };
             Some(Report { outline, running: None })

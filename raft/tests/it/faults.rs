@@ -78,6 +78,24 @@ async fn replica_reports_missing_committed_entries_until_recovered() {
     assert_eq!(cluster.values(victim, 1).await, ["one", "two"]);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_majority_that_lacks_a_committed_entry_elects_the_replica_that_has_it() {
+    for holder in 1..=3 {
+        let mut cluster = Cluster::three_nodes().await;
+        cluster.produce(1, &["kept"]).await;
+        cluster.wait_replicated(1).await;
+        cluster.stop_all().await;
+        for victim in (1..=3).filter(|node| *node != holder).map(NodeId) {
+            truncate_last_entry(&cluster, victim);
+            cluster.start(victim).await;
+        }
+        cluster.start(NodeId(holder)).await;
+        cluster.produce(1, &["later"]).await;
+        cluster.wait_replicated(1).await;
+        assert_eq!(cluster.values(NodeId(holder), 1).await, ["kept", "later"]);
+    }
+}
+
 /// Simulates a follower whose disk was restored from an older copy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_that_lost_acked_entries_is_reported_and_catches_up() {

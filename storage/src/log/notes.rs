@@ -23,6 +23,9 @@ pub enum Note {
     VoteFloor,
     /// The end that the log was given when an operator accepted the loss of its tail.
     SkippedTo,
+    /// The terms of the active segment at a clean shutdown, if it had several. They are valid for
+    /// every log that ends at their last position.
+    ClosedTerms,
 }
 
 impl Note {
@@ -34,6 +37,7 @@ impl Note {
             Self::ClosedAt => b"closed-at/",
             Self::VoteFloor => b"vote-floor/",
             Self::SkippedTo => b"skipped-to/",
+            Self::ClosedTerms => b"closed-terms/",
         };
         [prefix, &group_key(group)].concat()
     }
@@ -47,6 +51,7 @@ pub(super) fn remove_notes(state: &State, group: GroupId) -> io::Result<()> {
         Note::ClosedAt,
         Note::VoteFloor,
         Note::SkippedTo,
+        Note::ClosedTerms,
     ]
     .into_iter()
     .try_for_each(|note| state.delete(Table::Node, &note.key(group)))
@@ -83,6 +88,15 @@ impl LogCore {
         self.record_durable()?;
         let state = self.state();
         let Some(position) = state.last else { return Ok(()) };
+        // Replicas that guessed the terms of the same destroyed entries could guess differently,
+        // and would then neither heal nor follow each other.
+        let terms = self.lock().catalogue.active.as_ref().map(|active| active.terms.clone());
+        if let Some(terms) = terms.filter(|terms| terms.as_slice().len() > 1) {
+            let row = codec::encode(&terms);
+            if Note::ClosedTerms.key(self.group()).len() + row.len() <= State::ROW_BYTES_MAX {
+                self.put_note(Note::ClosedTerms, &row)?;
+            }
+        }
         self.put_note(
             Note::ClosedAt,
             &codec::encode(&Marker { position, next_offset: state.next_offset }),
@@ -94,7 +108,7 @@ impl LogCore {
         let state = &self.shared.state;
         state.put(Table::Node, &note.key(self.group()), value)?;
         match note {
-            Note::PassTimes | Note::ClosedAt => Ok(()),
+            Note::PassTimes | Note::ClosedAt | Note::ClosedTerms => Ok(()),
             Note::Differences | Note::Damage | Note::VoteFloor | Note::SkippedTo => {
                 state.durable_flush()
             }

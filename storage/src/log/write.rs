@@ -9,8 +9,11 @@ use super::tail_cache::CachedEntry;
 use super::terms::Terms;
 use crate::engine::{Frame, SegmentId};
 use crate::fault::with_log_name;
+use crate::hole::Hole;
 use crate::waiting::wait_for_disk;
-use crate::{Entry, EntryKind, FlushPolicy, Header, Index, Marker, Offset, Position, fault, pack};
+use crate::{
+    Entry, EntryKind, Fault, FlushPolicy, Header, Index, Marker, Offset, Position, fault, pack,
+};
 use protocol::batch;
 use std::io;
 use std::sync::{Arc, mpsc};
@@ -164,6 +167,7 @@ impl LogCore {
         // If no entry above the purge point remains, remove all segments, including one that was
         // partially purged.
         let last = next.previous().filter(|_| next > log_start);
+        self.check_boundary(next)?;
         let last_header = last.map(|last| self.require_header(last)).transpose()?;
         let shortened = last.map(|last| self.recompute_summary(last)).transpose()?.flatten();
         let truncation = {
@@ -186,6 +190,16 @@ impl LogCore {
         };
         self.push(OpKind::Truncate { next, truncation }, 0, Completion::noop());
         self.truncate_record_counts(self.state().next_offset)
+    }
+
+    /// Fails if a truncation at `next` would divide a hole. Only the offsets of the whole hole are
+    /// known, so later entries could get other offsets than on the other replicas.
+    fn check_boundary(&self, next: Index) -> io::Result<()> {
+        let inner = self.lock();
+        let is_divided = |hole: &&Hole| hole.entries.start.max(inner.first_index()) < next;
+        let Some(hole) = inner.damage.hole_at(next).filter(is_divided) else { return Ok(()) };
+        let error = Fault::Damaged.error(&format!("cannot truncate to {next} while {hole}"));
+        Err(with_log_name(self.name(), &error))
     }
 
     /// Recomputes the summary of the segment that contains `last`, up to that entry. Returns `None`

@@ -203,6 +203,35 @@ fn an_entry_with_other_offsets_does_not_fill_a_hole() {
 }
 
 #[test]
+fn a_destroyed_end_keeps_its_terms_and_is_not_divided_by_a_truncation() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut model, segments) = write_log(dir.path(), EngineKind::Segment);
+    let store = open(dir.path(), EngineKind::Segment);
+    let uncommitted = vec![data(9, ENTRIES, batch(1, 10, 0))];
+    model.append(&uncommitted);
+    append(&store.log(GROUP).unwrap(), uncommitted);
+    let terms = store.log(GROUP).unwrap().terms();
+    store.close().unwrap();
+    drop(store);
+    fs::remove_file(segment_path(dir.path(), segments.last().unwrap())).unwrap();
+
+    let store = open(dir.path(), EngineKind::Segment);
+    assert!(indexes(&find_damage(&store)).contains(&ENTRIES));
+    store.pass_over(GROUP).unwrap();
+    let log = store.log(GROUP).unwrap();
+    assert_eq!(log.terms(), terms);
+    let last = Some(Index::new(ENTRIES - 1));
+    let error = log.truncate_after(last).unwrap_err();
+    assert!(error.to_string().contains("cannot truncate"), "{error}");
+
+    patch(&store, &model, |index| index < ENTRIES);
+    log.truncate_after(last).unwrap();
+    log.sync().unwrap();
+    model.truncate(ENTRIES);
+    model.check(&log);
+}
+
+#[test]
 fn a_tail_that_is_lost_after_a_crash_is_cut_or_skipped_but_never_ignored() {
     for skips in [false, true] {
         let dir = tempfile::tempdir().unwrap();

@@ -204,15 +204,15 @@ impl Healer {
         Ok(verdict)
     }
 
-    /// Returns whether the only hole of a waiting log is at its end. A cut there deletes no record,
+    /// Returns whether all holes of a waiting log are at its end. A cut there deletes no record,
     /// so the leader may replace those entries like a lost tail. Nothing else can fill the hole if
-    /// the leader's stand-ins for discarded entries have a later term.
+    /// the leader's stand-ins for discarded entries have a later term or other offsets.
     async fn lacks_only_its_end(&self, group: GroupId, verdict: &Verdict) -> io::Result<bool> {
         let Verdict::Waiting { damage, .. } = verdict else { return Ok(false) };
-        let [hole] = damage.holes.as_slice() else { return Ok(false) };
+        let Some(first) = damage.holes.first() else { return Ok(false) };
         let store = self.replicas.store().clone();
-        let last = blocking(move || store.outline(group)).await??.last();
-        Ok(last.is_none_or(|last| last.index < hole.entries.end))
+        let outline = blocking(move || store.outline(group)).await??;
+        Ok(damage.at_end(&outline).is_some_and(|end| end.entries.start == first.entries.start))
     }
 
     /// Waits until a healed replica runs again, and returns its group.

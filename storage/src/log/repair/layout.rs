@@ -53,7 +53,7 @@ impl Layout {
                     let id = SegmentId { group, first: *next };
                     End::Before(*next, base_offset_of(engine, id, &rows)?)
                 }
-                (None, Some(end)) => End::Closed(end),
+                (None, Some(end)) => End::Closed(end, closed_terms(state, group, first, end)?),
                 (None, None) => End::Open(durable),
             };
             let bounds = Bounds { id: SegmentId { group, first }, base_offset, previous_term, end };
@@ -104,6 +104,16 @@ fn start(
         Some((first, SegmentRow::Created { base_offset })) => (*first, *base_offset),
         Some(_) | None => (kept, purged.next_offset),
     }
+}
+
+/// Returns the recorded terms from `first` on of a log that was closed at `end`, if there are any.
+fn closed_terms(state: &State, group: GroupId, first: Index, end: Marker) -> io::Result<Terms> {
+    let last = (end.position.term, end.position.index);
+    let recorded: Option<Terms> = load_note(state, group, Note::ClosedTerms)?;
+    let mut terms =
+        recorded.filter(|terms| terms.as_slice().last() == Some(&last)).unwrap_or_default();
+    terms.purge(first);
+    Ok(terms)
 }
 
 /// Returns a segment's base offset. A crash may have lost its row.

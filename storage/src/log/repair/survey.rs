@@ -17,8 +17,8 @@ pub(super) enum End {
     Sealed(SealedSegmentMeta),
     /// The first index of the next segment, and its base offset if that is known.
     Before(Index, Option<Offset>),
-    /// The end of the log at a clean shutdown.
-    Closed(Marker),
+    /// The end of the log at a clean shutdown, and the terms of the segment if they were recorded.
+    Closed(Marker, Terms),
     /// None. The entries below this index were durable, and later ones may be torn.
     Open(Index),
 }
@@ -69,7 +69,7 @@ impl Bounds {
     /// Returns the index and the offset after the last entry, as far as they are known.
     pub(super) fn limit(&self) -> Option<(Index, Option<Offset>)> {
         match self.end {
-            End::Sealed(SealedSegmentMeta { end, .. }) | End::Closed(end) => {
+            End::Sealed(SealedSegmentMeta { end, .. }) | End::Closed(end, _) => {
                 Some((end.first_kept(), Some(end.next_offset)))
             }
             End::Before(index, offset) => Some((index, offset)),
@@ -123,7 +123,7 @@ impl Survey {
 
     fn assess(mut bounds: Bounds, frames: &[Seen], has_lost_end: bool) -> io::Result<Self> {
         // An earlier release appends to a log without withdrawing its recorded end.
-        if let End::Closed(end) = bounds.end
+        if let End::Closed(end, _) = bounds.end
             && frames.iter().any(|frame| frame.header.position.index > end.position.index)
         {
             bounds.end = End::Open(end.first_kept());
@@ -131,14 +131,15 @@ impl Survey {
         let claimed = frames.iter().filter_map(|frame| frame.claim).max().map(Index::next);
         let durable = match bounds.end {
             End::Open(durable) => Some(durable.max(claimed.unwrap_or_default())),
-            End::Sealed(_) | End::Before(..) | End::Closed(_) => None,
+            End::Sealed(_) | End::Before(..) | End::Closed(..) => None,
         };
         let limit = bounds.limit();
         let mut survey = Self {
             summary: ActiveSegmentMeta::new(bounds.id.first, bounds.base_offset),
             terms: match &bounds.end {
                 End::Sealed(sealed) => sealed.terms.clone(),
-                End::Before(..) | End::Closed(_) | End::Open(_) => Terms::default(),
+                End::Closed(_, terms) => terms.clone(),
+                End::Before(..) | End::Open(_) => Terms::default(),
             },
             bounds,
             holes: Vec::new(),
@@ -156,7 +157,7 @@ impl Survey {
             survey.add(frame);
         }
         let (from, offset) = survey.next();
-        if let End::Closed(end) = survey.bounds.end {
+        if let End::Closed(end, _) = survey.bounds.end {
             survey.confirm(end.position);
         }
         match (limit, durable) {
@@ -262,7 +263,8 @@ mod tests {
     fn damage_is_told_from_a_torn_tail() {
         let open = |durable| End::Open(Index::new(durable));
         let position = Position::new(Term::new(1), Index::new(4));
-        let closed = || End::Closed(Marker { position, next_offset: Offset::new(50) });
+        let closed =
+            || End::Closed(Marker { position, next_offset: Offset::new(50) }, Terms::default());
         let followed = || End::Before(Index::new(5), Some(Offset::new(50)));
         for (frames, end, has_lost_end, expected) in [
             ("oooo", closed(), false, ""),

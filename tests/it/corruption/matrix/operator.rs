@@ -39,6 +39,8 @@ impl Operator {
             tracing::warn!("matrix: node {node} has exited: {message}");
             if may_replace && message.contains("ottla broker replace") {
                 self.replace(stage, *node).await;
+            } else if message.contains("restart the node to repair") {
+                self.has_crashed = true;
             } else if message.contains("ottla recover node") {
                 self.run_offline(stage, *node, &["recover", "node"]);
                 self.commands.insert("recover node");
