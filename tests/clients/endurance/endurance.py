@@ -12,10 +12,12 @@ from harness.judge import await_copied
 from harness.ottla import Ottla
 from harness.processes import WORK, until
 from harness.writer import repeating
-from resources import Resources
+from resources import Metrics, Resources
 from workloads import Auditor, Events, Jobs, Ledger, Table
 
 FAULT_SECONDS = (1, 8)
+# How often each log is scrubbed and compared during a run.
+COMPARISONS = 30
 
 
 class Faults:
@@ -59,16 +61,19 @@ class Faults:
 def main(binary, seconds):
     # With the default size, the tail cache would be filling for most of the run.
     os.environ |= {"XDG_CONFIG_HOME": str(WORK), "OTTLA_TAIL_CACHE_BYTES": str(1 << 20), "OTTLA_RETENTION_CHECK_MS": "5000"}
+    os.environ["OTTLA_SCRUB_EVERY_MS"] = str(int(seconds * 1000 / COMPARISONS))
     source = Ottla(binary, nodes=3, secure=True, flags=["--tier-location", WORK / "source-tier"])
     target = Ottla(binary, secure=True, flags=["--tier-location", WORK / "target-tier"])
     source.run("context", "add", "source")
     workloads = [kind(source) for kind in (Ledger, Auditor, Table, Jobs, Events)]
     resources, faults, injected = Resources(source.nodes[0]["pid"], source.data / "node-1"), Faults(source, target), Counter()
+    metrics = Metrics(source)
     end = time.monotonic() + seconds
     with ExitStack() as running:
         for workload in workloads:
             running.enter_context(repeating(workload.step, pause=0.2))
         running.enter_context(repeating(lambda _: resources.sample(), pause=1))
+        running.enter_context(repeating(lambda _: metrics.sample(), pause=10))
         while time.monotonic() < end:
             for fault in faults.chance.sample(faults.all, len(faults.all)):
                 fault()
@@ -86,6 +91,8 @@ def main(binary, seconds):
         print(f"measured: mirror: {workload.verify(target)}", flush=True)
     for tier in ("source-tier", "target-tier"):
         assert len(list((WORK / tier).rglob("*"))) > 10, f"nothing was uploaded to {tier}"
+    until("all replicas agree", lambda: source.attempt("cluster", "compare")[0] == 0)
+    print(f"measured: {metrics.verify()}")
     print(f"measured: {resources.verify()}")
     print("endurance: verified")
 
