@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use server_core::coordinator::limits::STATE_BYTES_MAX;
 use server_core::metadata::{IMAGE_BYTES_MAX, METADATA_GROUP};
 use server_core::registry::limits::CATALOG_BYTES_MAX;
+use server_core::tasks::boxed;
 use server_core::tier::OBJECTS_MAX;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -141,6 +142,7 @@ impl Broker {
 
     /// Returns a warning for each limit that is nearly reached on any broker that responds.
     #[doc(hidden)]
+    #[boxed]
     pub async fn limit_warnings(&self) -> Vec<String> {
         let router = &self.components.router;
         let (image, node) = (router.image(), router.node());

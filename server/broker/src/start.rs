@@ -29,7 +29,7 @@ use server_core::config::{Bootstrap, InitialMember, LiveConfig};
 use server_core::memory::{MemoryBudgets, NodeMemory};
 use server_core::metadata::settings::Tuning;
 use server_core::metadata::{Listeners, METADATA_GROUP, Registration, Software, identity};
-use server_core::tasks::Tasks;
+use server_core::tasks::{Tasks, boxed};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -201,6 +201,7 @@ impl Broker {
 
     /// Marks the broker as not ready, and keeps transferring its leaderships away for at least
     /// `at_least`. Clients move to other brokers, but requests that still arrive are served.
+    #[boxed]
     pub async fn drain(&self, at_least: Duration) {
         self.components.monitor.record_shutdown();
         self.components.cluster.begin_shutdown();
@@ -218,6 +219,7 @@ impl Broker {
 
     /// Stops the broker's tasks, transfers its leaderships, and stops every Raft group. The store
     /// stays open.
+    #[boxed]
     pub async fn shutdown(&self) {
         self.components.monitor.record_shutdown();
         self.components.cluster.begin_shutdown();

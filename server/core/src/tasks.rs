@@ -20,6 +20,10 @@ use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
+/// Makes an `async fn` return a boxed future. Otherwise each crate that awaits the function
+/// compiles it again, with everything that it awaits.
+pub use async_recursion::async_recursion as boxed;
+
 /// The nice value of background threads. When competing with a busy thread, they get about a tenth
 /// of a core.
 const BACKGROUND_NICE: i32 = 10;

@@ -1,6 +1,7 @@
 //! The `decode` parameter of native reads, and the node's resources for `decode=schema`.
 
 use super::codec::media::MediaType;
+use crate::derives::ToSchema;
 use protocol::TopicName;
 use schema::{Frame, Lookup, Registry, SchemaId};
 use serde::Deserialize;
@@ -11,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
-use utoipa::ToSchema;
 
 /// The maximum number of requests whose records a node decodes or encodes at the same time.
 const CONCURRENT_MAX: usize = 2;

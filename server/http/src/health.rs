@@ -2,11 +2,12 @@
 //! compatibility, also the probes of other HTTP proxies: `/status/ready` (Redpanda), `/healthy` and
 //! `/ready` (Strimzi).
 
-use super::boxed::routes;
-use super::openapi::native_only;
+use super::openapi::{STORED, compact, native_only};
 use super::response::{json, with_content_type};
 use super::state::HttpState;
+use crate::derives::ToSchema;
 use crate::node_metrics::encode_partitions;
+use crate::routes::{Routes, routes};
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -15,25 +16,23 @@ use bytes::Bytes;
 use serde::Serialize;
 use server_core::error::{Error, ErrorKind};
 use std::sync::LazyLock;
-use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
 
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Returns the health, metrics and OpenAPI routes.
-pub(super) fn routes() -> OpenApiRouter<HttpState> {
-    OpenApiRouter::new()
-        .routes(routes!(livez))
-        .routes(routes!(readyz))
-        .routes(routes!(readyz_caught_up))
-        .routes(routes!(healthz))
-        .routes(routes!(status_ready))
-        .routes(routes!(healthy))
-        .routes(routes!(ready))
-        .routes(routes!(metrics))
-        .routes(routes!(metrics_of_partitions))
-        .routes(routes!(openapi))
-        .routes(routes!(native_openapi))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .merge(routes!(livez))
+        .merge(routes!(readyz))
+        .merge(routes!(readyz_caught_up))
+        .merge(routes!(healthz))
+        .merge(routes!(status_ready))
+        .merge(routes!(healthy))
+        .merge(routes!(ready))
+        .merge(routes!(metrics))
+        .merge(routes!(metrics_of_partitions))
+        .merge(routes!(openapi))
+        .merge(routes!(native_openapi))
 }
 
 /// Whether this node is ready to serve requests.
@@ -46,7 +45,7 @@ struct Readiness {
 }
 
 /// Reports that the process is running.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/livez", tag = "health",
     responses((status = 200, description = "The process is running", body = String, content_type = "text/plain"))
 )]
@@ -55,7 +54,7 @@ async fn livez() -> &'static str {
 }
 
 /// Reports whether this node is ready to serve requests.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/readyz", tag = "health",
     responses(
         (status = 200, description = "The node is ready", body = Readiness),
@@ -71,7 +70,7 @@ async fn readyz(State(state): State<HttpState>) -> (StatusCode, Json<Readiness>)
 /// Use this as the readiness probe if an orchestrator restarts the next node as soon as this one is
 /// ready. Once the replicas have been in sync, the response is that of `/readyz` until the node
 /// restarts.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/readyz/caught-up", tag = "health",
     responses(
         (status = 200, description = "The node is ready and has caught up", body = Readiness),
@@ -92,7 +91,7 @@ fn readiness(check: Result<(), Vec<String>>) -> (StatusCode, Json<Readiness>) {
 }
 
 /// Reports readiness (alias of `/readyz`).
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/healthz", tag = "health",
     responses(
         (status = 200, description = "The node is ready", body = Readiness),
@@ -104,7 +103,7 @@ async fn healthz(state: State<HttpState>) -> (StatusCode, Json<Readiness>) {
 }
 
 /// Reports readiness (alias of `/readyz`, compatible with Redpanda's HTTP proxy).
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/status/ready", tag = "health",
     responses(
         (status = 200, description = "The node is ready", body = Readiness),
@@ -116,7 +115,7 @@ async fn status_ready(state: State<HttpState>) -> (StatusCode, Json<Readiness>) 
 }
 
 /// Reports that the process is running (compatible with the Strimzi bridge).
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/healthy", tag = "health",
     responses((status = 204, description = "The process is running"))
 )]
@@ -125,7 +124,7 @@ async fn healthy() -> StatusCode {
 }
 
 /// Reports readiness (compatible with the Strimzi bridge).
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/ready", tag = "health",
     responses(
         (status = 204, description = "The node is ready"),
@@ -140,7 +139,7 @@ async fn ready(state: State<HttpState>) -> Response {
 }
 
 /// Returns this node's metrics in the `OpenMetrics` text format.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/metrics", tag = "health",
     responses((status = 200, description = "Metrics", body = String, content_type = "application/openmetrics-text"))
 )]
@@ -155,7 +154,7 @@ async fn metrics(State(state): State<HttpState>) -> Result<Response, Error> {
 }
 
 /// Returns metrics for each partition that this node leads, in the `OpenMetrics` text format.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/metrics/partitions", tag = "health",
     responses((status = 200, description = "Metrics", body = String, content_type = "application/openmetrics-text"))
 )]
@@ -166,27 +165,25 @@ async fn metrics_of_partitions(State(state): State<HttpState>) -> Result<Respons
 }
 
 /// Returns the OpenAPI description of this API.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/openapi.json", tag = "health",
     responses((status = 200, description = "OpenAPI 3.1", body = serde_json::Value))
 )]
 async fn openapi() -> Response {
     // Most nodes are never asked for the description, so they do not render it at startup.
-    static JSON: LazyLock<Bytes> = LazyLock::new(|| {
-        serde_json::to_vec(&crate::description()).expect("all its keys are strings").into()
-    });
+    static JSON: LazyLock<Bytes> = LazyLock::new(|| compact().into());
     json(JSON.clone())
 }
 
 /// Returns the OpenAPI description of the native API with only its JSON bodies, for generators of
 /// typed clients.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/openapi.json", tag = "health",
     responses((status = 200, description = "OpenAPI 3.1", body = serde_json::Value))
 )]
 async fn native_openapi() -> Response {
     static JSON: LazyLock<Bytes> = LazyLock::new(|| {
-        let full = serde_json::to_value(crate::description()).expect("all its keys are strings");
+        let full = serde_json::from_str(STORED).expect("a test parses the stored description");
         native_only(full).to_string().into()
     });
     json(JSON.clone())

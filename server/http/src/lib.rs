@@ -23,7 +23,7 @@
 //!   metrics              the request, connection and traffic counters
 //!   node_metrics         the metrics of the broker and its process
 //!   response, openapi    error responses, and the OpenAPI description
-//!   boxed                type erasure for handlers
+//!   routes, derives      the registration of handlers, and the macros that describe their types
 //!   bare                 a server without a broker, as a benchmark baseline
 //! ```
 //!
@@ -33,16 +33,20 @@
 //! This crate is private to the workspace; the `server` crate describes which of its items are
 //! public.
 
-#![expect(unused_qualifications, reason = "utoipa's macros qualify the names they are given")]
+#![cfg_attr(
+    test,
+    expect(unused_qualifications, reason = "utoipa's macros qualify the names they are given")
+)]
+#![cfg_attr(not(test), expect(unused_imports, reason = "only unit tests compile the annotations"))]
 
 mod auth;
 pub mod bare;
-mod boxed;
 mod codec;
 mod connection;
 mod console;
 mod cors;
 mod decoding;
+mod derives;
 mod extract;
 #[cfg(fuzzing)]
 pub mod fuzzing;
@@ -63,6 +67,7 @@ mod registry;
 mod response;
 mod rest2;
 mod rest3;
+mod routes;
 mod state;
 mod streaming;
 mod tickets;
@@ -70,12 +75,12 @@ mod tier_health;
 
 use axum::middleware::from_fn_with_state;
 use raft::transport::Endpoint;
+use routes::Routes;
 use server_broker::Broker;
 use state::HttpState;
 use std::io;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
-use utoipa_axum::router::OpenApiRouter;
 
 pub use codec::record::decoded;
 pub use codec::strict_json as objects;
@@ -106,9 +111,9 @@ pub async fn serve_with_registry(
     registry: Option<schema::Registry>,
     shutdown: CancellationToken,
 ) -> io::Result<()> {
-    let (api, _) = all_routes().split_for_parts();
     let state = HttpState::new(broker, options, registry, shutdown);
-    let router = api
+    let router = all_routes()
+        .into_router()
         .merge(console::routes(&state.console, state.broker.clone()))
         .method_not_allowed_fallback(middleware::guard::method_not_allowed)
         .fallback(middleware::guard::not_found)
@@ -120,13 +125,14 @@ pub async fn serve_with_registry(
 }
 
 /// Returns the OpenAPI description that `/openapi.json` serves.
+// Inlined, so that only a crate that calls it compiles utoipa's large deserializer.
+#[inline]
 pub fn description() -> utoipa::openapi::OpenApi {
-    openapi::finalize(all_routes().into_openapi())
+    serde_json::from_value(openapi::deserializable()).expect("a test parses the stored description")
 }
 
-fn all_routes() -> OpenApiRouter<HttpState> {
-    OpenApiRouter::with_openapi(openapi::base())
-        .merge(native::routes())
+fn all_routes() -> Routes {
+    native::routes()
         .merge(rest2::routes())
         .merge(rest3::routes())
         .merge(registry::routes())

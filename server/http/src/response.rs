@@ -3,6 +3,7 @@
 //! `application/problem+json` if the client asks for that.
 
 use super::codec::{idempotence, media};
+use crate::derives::ToSchema;
 use axum::body::Body;
 use axum::http::{
     HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version, header,
@@ -12,7 +13,6 @@ use serde::Serialize;
 use server_core::error::{Error, ErrorKind, ErrorProperties, ExpectedProducerState, WriteOutcome};
 use std::time::Duration;
 use storage::planted;
-use utoipa::ToSchema;
 
 /// The first offset that can be read.
 pub(super) const LOG_START_OFFSET: HeaderName = HeaderName::from_static("log-start-offset");

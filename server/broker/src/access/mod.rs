@@ -45,7 +45,7 @@ use server_core::security::quota::{Quota, QuotaKind, QuotaOwner};
 use server_core::security::{
     Mechanism, Password, Permissions, Rule, TokenHash, UserName, Verifier,
 };
-use server_core::tasks::{Tasks, blocking};
+use server_core::tasks::{Tasks, blocking, boxed};
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -212,6 +212,7 @@ impl Access {
     }
 
     /// Sets the rate limits of `owner`. A quota without any limit is removed.
+    #[boxed]
     pub async fn set_quota(
         &self,
         owner: QuotaOwner,
@@ -368,6 +369,7 @@ impl Access {
     }
 
     /// Creates or updates a user.
+    #[boxed]
     pub async fn set_user(
         &self,
         name: UserName,
@@ -382,6 +384,7 @@ impl Access {
     ///
     /// Below feature level 2 the cluster cannot revoke certificates, so the denials and quotas that
     /// restrict them stay.
+    #[boxed]
     pub async fn remove_user(&self, name: UserName, deadline: Instant) -> Result<(), Error> {
         if !self.table().mentions(&name) {
             return Err(Error::new(ErrorKind::NotFound, format!("no user {name}")));
@@ -397,6 +400,7 @@ impl Access {
     }
 
     /// Adds the ACLs in `add` and deletes those in `remove`.
+    #[boxed]
     pub async fn alter_acls(
         &self,
         add: Vec<Rule>,

@@ -6,6 +6,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use server_core::config::LiveConfig;
 use server_core::error::{Error, ErrorKind};
 use server_core::security::{Token, TokenHash, UserName};
+use server_core::tasks::boxed;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +22,7 @@ const SWEEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Access {
     /// Creates an API token and returns its secret, which cannot be retrieved later.
+    #[boxed]
     pub async fn create_token(&self, token: Token, deadline: Instant) -> Result<String, Error> {
         let table = self.table();
         let is_held = |it: &Token| it.user == token.user && !self.has_expired(it);
@@ -37,6 +39,7 @@ impl Access {
     }
 
     /// Replaces all of a user's tokens with those in `tokens` that have not expired.
+    #[boxed]
     pub async fn replace_tokens(
         &self,
         user: &UserName,
@@ -54,6 +57,7 @@ impl Access {
     }
 
     /// Deletes a user's token, which ends the sessions that authenticated with it.
+    #[boxed]
     pub async fn remove_token(
         &self,
         user: &UserName,

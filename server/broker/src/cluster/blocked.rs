@@ -12,6 +12,7 @@ use protocol::levels::BLOCKERS_LEVEL;
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use server_core::metadata::{Image, METADATA_GROUP};
+use server_core::tasks::boxed;
 use server_core::transaction::TransactionalId;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -59,6 +60,7 @@ impl Cluster {
     /// Returns the blockers that are at least `age_min_ms` old, ordered by partition. Queries every
     /// broker.
     #[doc(hidden)]
+    #[boxed]
     pub async fn blockers(&self, age_min_ms: u64) -> Vec<Blocker> {
         let image = self.image();
         let queries = image.brokers().map(|it| self.query_blockers(&image, it.id, age_min_ms));

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use server_core::metadata::METADATA_GROUP;
 use server_core::security::Tls;
 use server_core::security::tls::{BrokerCertificates, PendingFiles, TlsReport};
-use server_core::tasks::blocking;
+use server_core::tasks::{blocking, boxed};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,6 +65,7 @@ impl Cluster {
 
     /// Returns the certificates that the live brokers use, ordered by broker.
     #[doc(hidden)]
+    #[boxed]
     pub async fn certificates(&self) -> Vec<BrokerCertificates> {
         let Some(tls) = self.tls.get() else { return Vec::new() };
         let peers = self.peer_certificates(REPORT_TIMEOUT, |broker| self.is_alive(broker)).await;
@@ -76,6 +77,7 @@ impl Cluster {
     /// Reloads this node's TLS files, unless they would disconnect it from another broker. Returns
     /// whether they changed.
     #[doc(hidden)]
+    #[boxed]
     pub async fn reload_certificates(&self) -> io::Result<bool> {
         let Some((tls, pending, peers)) = self.read_tls_files().await else { return Ok(false) };
         tls.apply(pending, &peers)

@@ -8,6 +8,7 @@ use protocol::api::{Claim, ClaimTarget, CopyState, ORIGIN_EPOCHS_MAX, TopicSumma
 use protocol::{PARTITIONS_MAX, TopicName};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Epochs, Origin, OriginChange};
+use server_core::tasks::boxed;
 use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -15,6 +16,7 @@ use uuid::Uuid;
 impl Cluster {
     /// Records the source of a topic, which it creates if asked to, and makes the claim's session
     /// its only writer.
+    #[boxed]
     pub async fn claim_topic(
         &self,
         name: &TopicName,
@@ -66,6 +68,7 @@ impl Cluster {
     }
 
     /// Records newer leader epochs of the source of a topic that `session` has claimed.
+    #[boxed]
     pub async fn record_epochs(
         &self,
         name: &TopicName,
@@ -79,12 +82,14 @@ impl Cluster {
     }
 
     /// Ends all claims of a session.
+    #[boxed]
     pub async fn release_claims(&self, session: Uuid, deadline: Instant) -> Result<(), Error> {
         self.change_origin(OriginChange::Release { session }, deadline).await
     }
 
     /// Opens copies to all writers, even while their mirror runs. A mirror does not claim them
     /// again.
+    #[boxed]
     pub async fn promote(&self, topics: Vec<Uuid>, deadline: Instant) -> Result<(), Error> {
         self.change_origin(OriginChange::Promote { topics }, deadline).await
     }

@@ -11,6 +11,7 @@ use protocol::api::{HealthProblemKind as Kind, HealthReport, RaftGroupName};
 use protocol::{PartitionId, TopicPartition};
 use raft::{GroupId, NodeId};
 use server_core::metadata::{BrokerState, Image};
+use server_core::tasks::boxed;
 use storage::DiskState;
 
 /// The maximum number of blocked partitions that a warning names.
@@ -20,6 +21,7 @@ impl Cluster {
     /// Returns the health of the cluster, with a warning about transactions that are at least
     /// `blocking_age_ms` old. Queries every broker.
     #[doc(hidden)]
+    #[boxed]
     pub async fn health_report(&self, blocking_age_ms: u64) -> HealthReport {
         let (mut health, blockers, certificates) =
             join3(self.replication_health(), self.blockers(blocking_age_ms), self.certificates())
@@ -33,6 +35,7 @@ impl Cluster {
 
     /// Returns the health of the brokers and their replicas.
     #[doc(hidden)]
+    #[boxed]
     pub async fn replication_health(&self) -> HealthReport {
         let image = self.image();
         let (status, differing, obstacles) = join3(

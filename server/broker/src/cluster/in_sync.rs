@@ -12,6 +12,7 @@ use protocol::levels::IN_SYNC_REPORTS_LEVEL;
 use raft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use server_core::metadata::{METADATA_GROUP, Placement};
+use server_core::tasks::boxed;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -51,6 +52,7 @@ pub(super) struct LaggingReplicas(Mutex<BrokersByGroup>);
 impl Cluster {
     /// Returns the in-sync replicas of each partition that has a leader in `leaders`, in the order
     /// of its placement.
+    #[boxed]
     pub async fn in_sync_replicas(
         &self,
         placements: &[&Placement],

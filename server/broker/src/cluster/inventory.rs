@@ -4,12 +4,14 @@ use super::Cluster;
 use protocol::api::{Inventory, InventoryTopic, PartitionEnds};
 use server_core::error::Error;
 use server_core::metadata::{Origin, Placement};
+use server_core::tasks::boxed;
 
 impl Cluster {
     /// Returns every topic with its settings, its origin and the offsets of its partitions.
     ///
     /// The size of the result is bounded by that of the metadata. The caller applies access
     /// control.
+    #[boxed]
     pub async fn inventory(&self) -> Result<Inventory, Error> {
         self.check_caught_up()?;
         let image = self.image();

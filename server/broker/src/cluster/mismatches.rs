@@ -11,6 +11,7 @@ use protocol::api::{HealthProblemKind, HealthReport};
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use server_core::metadata::{Listeners, METADATA_GROUP};
+use server_core::tasks::boxed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,6 +59,7 @@ impl Serve<GetSharedSettings> for Cluster {
 impl Cluster {
     /// Returns a warning for each setting that differs between the live brokers. Queries them all.
     #[doc(hidden)]
+    #[boxed]
     pub async fn setting_warnings(&self, shows_values: bool) -> Vec<String> {
         let mut peers: Vec<NodeId> = self.image().brokers().map(|broker| broker.id).collect();
         peers.retain(|id| *id != self.node() && self.is_alive(*id));

@@ -118,6 +118,7 @@ use server_core::config::{Config, LiveConfig};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Image, Listeners, Registration, Settings, Software, Topic};
 use server_core::security::{Password, Tls, UserName};
+use server_core::tasks::boxed;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -378,6 +379,7 @@ impl Cluster {
 
     /// Sets (`Some`) cluster-wide settings, or resets (`None`) them to each broker's own
     /// configuration.
+    #[boxed]
     pub async fn alter_live_settings(
         &self,
         changes: BTreeMap<String, Option<String>>,
@@ -409,6 +411,7 @@ impl Cluster {
     /// Finalizes an upgrade by raising the cluster's feature level to the highest that all brokers
     /// support. Afterwards, brokers cannot be downgraded. Fails while any broker supports a lower
     /// level than the others.
+    #[boxed]
     pub async fn finalize(&self, deadline: Instant) -> Result<ClusterView, Error> {
         self.change_and_propagate(Change::Finalize, deadline).await?;
         Ok(self.view())
@@ -420,6 +423,7 @@ impl Cluster {
     }
 
     /// Creates a topic, and waits until every partition has a leader or the deadline passes.
+    #[boxed]
     pub async fn create_topic(&self, topic: NewTopic, deadline: Instant) -> Result<Created, Error> {
         self.create_assigned_topic(topic, None, deadline).await
     }
@@ -429,6 +433,7 @@ impl Cluster {
     ///
     /// An assignment determines the partition count and the replication factor. If `topic`
     /// specifies them, they must match.
+    #[boxed]
     pub async fn create_assigned_topic(
         &self,
         mut topic: NewTopic,
@@ -457,11 +462,13 @@ impl Cluster {
     }
 
     /// Deletes a topic and frees its disk space on every replica.
+    #[boxed]
     pub async fn delete_topic(&self, name: &TopicName, deadline: Instant) -> Result<(), Error> {
         self.change_and_propagate(Change::DeleteTopic(name.clone()), deadline).await.map(drop)
     }
 
     /// Sets (`Some`) or resets (`None`) settings of a topic.
+    #[boxed]
     pub async fn alter_topic(
         &self,
         name: &TopicName,
@@ -498,6 +505,7 @@ impl Cluster {
     }
 
     /// Grows a topic to `count` partitions.
+    #[boxed]
     pub async fn add_partitions(
         &self,
         name: &TopicName,
@@ -509,6 +517,7 @@ impl Cluster {
 
     /// Grows a topic to `count` partitions, with the new ones on the brokers of `assignment` if
     /// there is one.
+    #[boxed]
     pub async fn add_assigned_partitions(
         &self,
         name: &TopicName,
@@ -543,10 +552,12 @@ impl Cluster {
     }
 
     /// Waits until the cluster rejects this node, and returns the reason. Never returns otherwise.
+    #[boxed]
     pub async fn await_rejection(&self) -> String {
         let mut rejection = self.membership.rejection.subscribe();
-        match rejection.wait_for(Option::is_some).await.as_deref() {
-            Ok(Some(reason)) => reason.clone(),
+        let reason = rejection.wait_for(Option::is_some).await.map(|reason| reason.clone());
+        match reason {
+            Ok(Some(reason)) => reason,
             Ok(None) | Err(_) => std::future::pending().await,
         }
     }

@@ -13,6 +13,7 @@ use protocol::api::{MoveView, PlannedMove};
 use raft::{GroupId, NodeId};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{BrokerState, Image, Move, MoveCause};
+use server_core::tasks::boxed;
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 
@@ -25,6 +26,7 @@ impl Cluster {
     }
 
     /// Returns the moves that `request` would start, without starting them. Queries every broker.
+    #[boxed]
     pub async fn preview_moves(&self, request: &MoveRequest) -> Result<Vec<PlannedMove>, Error> {
         let image = self.image();
         planned_moves(&image, &self.snapshot_with_logs(&image, MEASURE_TIMEOUT).await, request)
@@ -32,6 +34,7 @@ impl Cluster {
 
     /// Starts replica moves. Returns once they are recorded in the metadata, without waiting for
     /// the data to be copied.
+    #[boxed]
     pub async fn move_replicas(
         &self,
         request: MoveRequest,
@@ -53,6 +56,7 @@ impl Cluster {
 
     /// Plans moves that restore the spread over racks, relieve low disks and even out the load.
     /// Unlike the automatic ones, they include replicas that an operator has placed recently.
+    #[boxed]
     pub async fn plan_balance(&self) -> MoveRequest {
         let image = self.image();
         let snapshot = self.snapshot_with_logs(&image, MEASURE_TIMEOUT).await;
@@ -102,6 +106,7 @@ impl Cluster {
 
     /// Drains a broker, puts it into maintenance, or makes it active again. A drained broker's
     /// replicas go to `successor` where possible.
+    #[boxed]
     pub async fn set_broker_state(
         &self,
         broker: NodeId,
@@ -133,6 +138,7 @@ impl Cluster {
 
     /// Permanently removes a broker that has no replicas. A running broker must be decommissioned
     /// instead, because removal would stop it immediately.
+    #[boxed]
     pub async fn remove_broker(&self, broker: NodeId, deadline: Instant) -> Result<(), Error> {
         if self.image().broker(broker).is_some() && self.first_running(&[broker]).await.is_some() {
             let message = format!("broker {broker} is running: decommission it, or stop it first");
@@ -142,6 +148,7 @@ impl Cluster {
     }
 
     /// Returns the moves in progress, with the progress that their leaders report.
+    #[boxed]
     pub async fn moves(&self) -> Vec<MoveView> {
         let image = self.image();
         let groups: Vec<GroupId> = image.moves().map(|(group, _)| group).collect();

@@ -12,6 +12,7 @@ use super::{Change, Cluster};
 use parking_lot::MutexGuard;
 use server_core::error::{Error, ErrorKind};
 use server_core::producers::ProducerId;
+use server_core::tasks::boxed;
 use std::ops::Range;
 use tokio::time::Instant;
 
@@ -24,6 +25,7 @@ const SALTS: u64 = 1 << 22;
 
 impl Cluster {
     /// Allocates an ID that no other idempotent producer has ever had.
+    #[boxed]
     pub async fn new_producer(&self, deadline: Instant) -> Result<ProducerId, Error> {
         let reserved = self.producer_ids().next();
         let id = if reserved.is_some() {

@@ -14,7 +14,7 @@ use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Image, METADATA_GROUP, Placement};
-use server_core::tasks::blocking;
+use server_core::tasks::{blocking, boxed};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -46,6 +46,7 @@ type Failure = (Vec<NodeId>, Option<String>);
 impl Cluster {
     /// Predicts the effect of losing `brokers` and `racks` together. If both are empty, predicts
     /// the loss of each broker and of each rack. Queries every broker, and changes nothing.
+    #[boxed]
     pub async fn what_if(
         &self,
         brokers: &[NodeId],
@@ -74,6 +75,7 @@ impl Cluster {
     }
 
     /// Describes the moves that the cluster needs, but cannot start. Queries every broker.
+    #[boxed]
     pub async fn placement_obstacles(&self) -> Vec<String> {
         let image = self.image();
         let _permit = self.planning.prediction_lock.acquire().await;

@@ -11,6 +11,7 @@ use super::Cluster;
 use super::safety::{CATCH_UP_INTERVAL, CATCH_UP_TIMEOUT, last_entry};
 use super::status::pluralize;
 use raft::{GroupId, NodeId};
+use server_core::tasks::boxed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -37,6 +38,7 @@ impl CatchUp {
 impl Cluster {
     /// Checks that this node is [ready](Self::ready), and that its replicas have caught up with
     /// their leaders since it started. Otherwise returns the reasons, one sentence each.
+    #[boxed]
     pub async fn ready_and_caught_up(&self) -> Result<(), Vec<String>> {
         self.ready()?;
         let CatchUp { is_complete, check_lock } = &self.membership.replica_catch_up;
@@ -116,6 +118,7 @@ impl Cluster {
     /// Marks this node as shutting down, and waits for at most `limit` until every group has a
     /// quorum without it.
     #[doc(hidden)]
+    #[boxed]
     pub async fn await_safe_stop(&self, limit: Duration) {
         // This comes first, so that two nodes that stop together do not count on each other.
         self.begin_shutdown();

@@ -22,6 +22,7 @@ use protocol::api::StopView;
 use raft::{GroupId, NodeId};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Image, METADATA_GROUP, Placement};
+use server_core::tasks::boxed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -61,12 +62,14 @@ struct BrokerReports<'a> {
 impl Cluster {
     /// Reports the groups that would lose their majority if `broker` stopped now. Queries every
     /// broker.
+    #[boxed]
     pub async fn safe_to_stop(&self, broker: NodeId) -> Result<StopView, Error> {
         self.safe_to_stop_with_reasons(broker).await.map(|(view, _)| view)
     }
 
     /// Also returns a summary of the groups that are in the way, followed by the causes.
     #[doc(hidden)]
+    #[boxed]
     pub async fn safe_to_stop_with_reasons(
         &self,
         broker: NodeId,

@@ -12,7 +12,7 @@ use raft::{Group, GroupId, NodeId, ReplicaProgress, Role};
 use server_core::error::Error;
 use server_core::metadata::settings::{Setting, TABLE};
 use server_core::metadata::{Image, METADATA_GROUP, Placement, Settings};
-use server_core::tasks::blocking;
+use server_core::tasks::{blocking, boxed};
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat;
 use std::pin::pin;
@@ -136,6 +136,7 @@ impl Cluster {
     }
 
     /// Describes a topic with its partitions and settings. Queries the partition leaders.
+    #[boxed]
     pub async fn describe(&self, name: &TopicName) -> Result<TopicView, Error> {
         let image = self.image();
         let topic = image.topic(name)?;
@@ -175,6 +176,7 @@ pub struct LedPartition {
 
 impl Cluster {
     /// Returns the partitions that this broker leads, without contacting other brokers.
+    #[boxed]
     pub async fn led_partitions(&self) -> Vec<LedPartition> {
         let image = self.image();
         let status = self.status(None).await;

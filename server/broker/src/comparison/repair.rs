@@ -14,6 +14,7 @@ use protocol::api::ReplicaRepair;
 use raft::{Difference, Member, NodeId};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::METADATA_GROUP;
+use server_core::tasks::boxed;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +25,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Comparisons {
     /// Begins to replace the replicas of a log that are known to differ from the one on `source`.
+    #[boxed]
     pub async fn repair(
         &self,
         log: &str,

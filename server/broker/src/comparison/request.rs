@@ -11,6 +11,7 @@ use protocol::api::{ComparableLogs, ComparisonPage, RaftGroupName, UncheckedRepl
 use raft::{Group, Subject};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::Placement;
+use server_core::tasks::boxed;
 use std::ops::Range;
 use tokio::time::{Instant, timeout_at};
 
@@ -34,6 +35,7 @@ impl Comparisons {
     }
 
     /// Compares one page of a log. The first has no `from`, and includes the state.
+    #[boxed]
     pub async fn compare(
         &self,
         log: &str,

@@ -17,6 +17,7 @@ use server_core::error::{Error, ErrorKind};
 use server_core::metadata::command::CommandResult;
 use server_core::metadata::{Command, OriginChange, Refusal};
 use server_core::stages;
+use server_core::tasks::boxed;
 use sessions::Sessions;
 use std::sync::Arc;
 use std::time::Duration;
@@ -107,6 +108,7 @@ impl Copies {
     }
 
     /// Renews a session, and replaces its report if there is a new one.
+    #[boxed]
     pub async fn heartbeat(
         &self,
         session: Uuid,
@@ -120,6 +122,7 @@ impl Copies {
     }
 
     /// Returns the status of all mirrored topics.
+    #[boxed]
     pub async fn mirrors(&self, deadline: Instant) -> Result<Vec<MirrorView>, Error> {
         self.router.image().require_copies()?;
         self.router.route(self, &self.controller(), GetMirrors, deadline).await

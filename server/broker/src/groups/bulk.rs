@@ -12,6 +12,7 @@ use raft::Offset;
 use serde::{Deserialize, Serialize};
 use server_core::coordinator::{Committer, GroupName, OffsetCommit, offsets};
 use server_core::error::{Error, ErrorKind};
+use server_core::tasks::boxed;
 use tokio::time::Instant;
 
 /// Requests all offsets of a coordinator. Needs feature level 2.
@@ -57,6 +58,7 @@ impl Call for CommitForward {
 
 impl ConsumerGroups {
     /// Returns the offsets that the coordinator with the number `page` stores.
+    #[boxed]
     pub async fn export_offsets(&self, page: u32) -> Result<OffsetsPage, Error> {
         self.cluster.check_caught_up()?;
         let image = self.router.image();
@@ -81,6 +83,7 @@ impl ConsumerGroups {
 
     /// Commits offsets for a group from outside of it. Partitions that a member owns make the
     /// commit fail.
+    #[boxed]
     pub async fn import_offsets(
         &self,
         group: GroupName,

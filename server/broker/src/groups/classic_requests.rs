@@ -17,6 +17,7 @@ use server_core::coordinator::{Committer, Group, GroupName, MemberId, Rebalancer
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::Placement;
 use server_core::stages::{self, Stage};
+use server_core::tasks::boxed;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::planted;
@@ -113,6 +114,7 @@ impl ConsumerGroups {
 
     /// Returns the broker that currently coordinates a group, if known. Creates the coordinators if
     /// there are none, and waits briefly for an election in progress.
+    #[boxed]
     pub async fn find_coordinator(&self, name: &GroupName) -> Result<Option<raft::NodeId>, Error> {
         let target = self.coordinator_of(name, Instant::now() + STORE_TIMEOUT).await?;
         let placement = Placement::new(target.group, target.candidates);
@@ -121,6 +123,7 @@ impl ConsumerGroups {
     }
 
     /// Joins a classic group, and waits until all members have joined.
+    #[boxed]
     pub async fn join_classic(
         &self,
         name: &GroupName,
@@ -152,6 +155,7 @@ impl ConsumerGroups {
 
     /// Returns the assignment that the leader of a classic group computed for the member, once it
     /// is replicated.
+    #[boxed]
     pub async fn sync_classic(
         &self,
         name: &GroupName,
@@ -187,6 +191,7 @@ impl ConsumerGroups {
     }
 
     /// Removes members from a classic group, and returns the result for each.
+    #[boxed]
     pub async fn leave_classic(
         &self,
         name: &GroupName,
@@ -303,6 +308,7 @@ impl ConsumerGroups {
     }
 
     /// Returns the current state of a group. This node must be its coordinator.
+    #[boxed]
     pub async fn current_group(&self, name: &GroupName) -> Result<CurrentGroup, ClassicError> {
         let context = self.classic_context(name).await?;
         let current = context.coordinator.classics.current_group(context.term, name);

@@ -81,7 +81,7 @@ use server_core::coordinator::{
 };
 use server_core::error::{Error, ErrorKind};
 use server_core::partition::FetchFrom;
-use server_core::tasks::Tasks;
+use server_core::tasks::{Tasks, boxed};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -141,6 +141,7 @@ impl ConsumerGroups {
     }
 
     /// Adds a member to its group, and creates the group if it does not exist.
+    #[boxed]
     pub async fn join(&self, join: JoinGroup, deadline: Instant) -> Result<Joined, Error> {
         let group = join.group.clone();
         let spec = member_spec(join)?;
@@ -159,6 +160,7 @@ impl ConsumerGroups {
 
     /// Handles a member's heartbeat, which acknowledges a generation, and returns the member's
     /// assignment.
+    #[boxed]
     pub async fn heartbeat(
         &self,
         request: Heartbeat,
@@ -176,6 +178,7 @@ impl ConsumerGroups {
     }
 
     /// Changes a member's subscription.
+    #[boxed]
     pub async fn subscribe(
         &self,
         group: &GroupName,
@@ -193,6 +196,7 @@ impl ConsumerGroups {
 
     /// Removes a member. With auto-commit, first commits the records that it has received: those in
     /// responses that arrived, or in deliveries that its polls acknowledged.
+    #[boxed]
     pub async fn leave(
         &self,
         group: &GroupName,
@@ -205,6 +209,7 @@ impl ConsumerGroups {
 
     /// Removes a member without committing its last delivery, whose records the group then reads
     /// again.
+    #[boxed]
     pub async fn leave_without_commit(
         &self,
         group: &GroupName,
@@ -217,11 +222,13 @@ impl ConsumerGroups {
     }
 
     /// Returns the description of a member.
+    #[boxed]
     pub async fn member(&self, group: &GroupName, member: &MemberId) -> Result<MemberView, Error> {
         self.fetch_snapshot(group).await?.1.member(member)
     }
 
     /// Commits offsets atomically.
+    #[boxed]
     pub async fn commit_offsets(
         &self,
         commit: CommitOffsets,
@@ -233,6 +240,7 @@ impl ConsumerGroups {
 
     /// Commits the offsets that follow the records that a member with `delivery=server` has
     /// received.
+    #[boxed]
     pub async fn commit_received(
         &self,
         group: &GroupName,
@@ -245,6 +253,7 @@ impl ConsumerGroups {
     /// Commits as [`Self::commit_received`] does. If the member names the last delivery that it has
     /// received, a later one is not committed.
     #[doc(hidden)]
+    #[boxed]
     pub async fn commit_delivery(
         &self,
         group: &GroupName,
@@ -266,6 +275,7 @@ impl ConsumerGroups {
     ///
     /// Waits briefly for offsets that an open transaction has committed, and then fails with
     /// `UnstableOffsets`.
+    #[boxed]
     pub async fn committed_offsets(
         &self,
         group: &GroupName,
@@ -282,6 +292,7 @@ impl ConsumerGroups {
     }
 
     /// Deletes the committed offsets of partitions that no member owns.
+    #[boxed]
     pub async fn delete_offsets(
         &self,
         group: &GroupName,
@@ -294,11 +305,13 @@ impl ConsumerGroups {
     }
 
     /// Deletes an empty group and its committed offsets.
+    #[boxed]
     pub async fn delete(&self, group: &GroupName, deadline: Instant) -> Result<(), Error> {
         self.call_coordinator(group, DeleteGroup { group: group.clone() }, deadline).await
     }
 
     /// Lists all groups, sorted by name.
+    #[boxed]
     pub async fn list(&self) -> Result<Vec<GroupSummary>, Error> {
         self.cluster.check_caught_up()?;
         let image = self.router.image();
@@ -318,6 +331,7 @@ impl ConsumerGroups {
     }
 
     /// Describes a group with its members and its lag. Queries the leaders of its partitions.
+    #[boxed]
     pub async fn describe(&self, group: &GroupName) -> Result<GroupView, Error> {
         let (leader, snapshot) = self.fetch_snapshot(group).await?;
         Ok(self.view(&snapshot, leader).await)
@@ -326,6 +340,7 @@ impl ConsumerGroups {
     /// Lists the members of a group, each with the address from which it joined, if that was
     /// recorded.
     #[doc(hidden)]
+    #[boxed]
     pub async fn members_with_hosts(
         &self,
         group: &GroupName,
@@ -335,6 +350,7 @@ impl ConsumerGroups {
 
     /// Returns the position of a member with `delivery=server` in each of its partitions. A
     /// position is `None` if nothing was delivered or committed yet.
+    #[boxed]
     pub async fn positions(
         &self,
         group: &GroupName,
@@ -345,6 +361,7 @@ impl ConsumerGroups {
     }
 
     /// Moves a member with `delivery=server` to other offsets of its partitions.
+    #[boxed]
     pub async fn seek(
         &self,
         group: &GroupName,

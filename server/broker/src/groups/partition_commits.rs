@@ -10,6 +10,7 @@ use protocol::api::PlaceView;
 use protocol::levels::RECORD_CONSUMERS_LEVEL;
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
+use server_core::tasks::boxed;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -42,6 +43,7 @@ impl ConsumerGroups {
     /// Returns the groups that have committed in a partition or are assigned to it, with one entry
     /// per coordinator. That of an unavailable coordinator is `None`.
     #[doc(hidden)]
+    #[boxed]
     pub async fn partition_commits(
         &self,
         at: &TopicPartition,

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use server_core::coordinator::fencing::{FencingCommand, KafkaMember};
 use server_core::coordinator::{Command, Committer, GroupName, OffsetCommit, PendingCommit};
 use server_core::error::{Error, ErrorKind};
+use server_core::tasks::boxed;
 use server_core::transaction::{Ticket, TransactionKey, TransactionalId};
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -37,6 +38,7 @@ pub(crate) struct TransactionOffsets {
 impl ConsumerGroups {
     /// Returns a group's committed offsets without waiting for transactions. Each comes with
     /// whether an open transaction has committed another offset for its partition.
+    #[boxed]
     pub async fn offsets_with_stability(
         &self,
         group: &GroupName,

@@ -20,6 +20,7 @@ use protocol::{PartitionId, TopicPartition};
 use server_core::coordinator::Committer;
 use server_core::error::Error;
 use server_core::partition::{FetchFrom, Freshness};
+use server_core::tasks::boxed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -30,6 +31,7 @@ const LOOKUPS_IN_FLIGHT_MAX: usize = 16;
 impl ConsumerGroups {
     /// Resets the committed offsets of a group without members, and returns the old and new
     /// offsets. A dry run commits nothing.
+    #[boxed]
     pub async fn reset_offsets(
         &self,
         reset: ResetOffsets,
@@ -130,6 +132,7 @@ impl ConsumerGroups {
     }
 
     /// Returns the offset at which a fetch from `from` would begin.
+    #[boxed]
     pub async fn find_offset(&self, tp: &TopicPartition, from: FetchFrom) -> Result<u64, Error> {
         let fetch = Fetch {
             topic: tp.topic.clone(),

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use server_core::coordinator::GroupName;
 use server_core::coordinator::resets::{LaterResets, ResetMark};
 use server_core::error::{Error, ErrorKind};
+use server_core::tasks::boxed;
 use tokio::time::Instant;
 
 /// Requests the resets after a mark. Needs feature level 7.
@@ -50,6 +51,7 @@ impl Serve<GetResets> for ConsumerGroups {
 impl ConsumerGroups {
     /// Returns the resets of `partitions` that were acknowledged after the one marked `seen`.
     #[doc(hidden)]
+    #[boxed]
     pub async fn resets_since(
         &self,
         group: &GroupName,

@@ -3,6 +3,7 @@
 use super::Losses;
 use super::calls::{AcceptedLoss, Discard, DiscardEntries};
 use crate::routing::{NotServed, Serve, Target, outcome_unknown};
+use futures::future::BoxFuture;
 use protocol::TopicPartition;
 use protocol::levels::LOSSES_LEVEL;
 use raft::{CallError, NodeId};
@@ -13,46 +14,48 @@ use tokio::time::Instant;
 impl Losses {
     /// Accepts the loss at an offset, in the log or in the tier. Fails unless no copy is left or,
     /// with `force`, none can be read.
-    pub async fn discard(
-        self: &Arc<Self>,
-        at: &TopicPartition,
+    pub fn discard<'a>(
+        self: &'a Arc<Self>,
+        at: &'a TopicPartition,
         offset: u64,
         force: bool,
         deadline: Instant,
-    ) -> Result<AcceptedLoss, Error> {
-        let target = self.router.partition(&at.topic, at.partition)?;
-        let error = |kind, reason: &str| Error::new(kind, format!("{}: {reason}", target.name));
-        let mut refusal = None;
-        let mut has_response = false;
-        let is_heard =
-            |node: &NodeId| *node == self.router.id() || !self.router.node().is_silent(*node);
-        // All requests visit the replicas in one order, so concurrent ones choose the same.
-        for &(ignores_silence, accepts_doubts) in
-            passes(force, target.candidates.iter().all(is_heard))
-        {
-            let call = DiscardEntries { offset, ignores_silence, accepts_doubts };
-            for &node in &target.candidates {
-                match self.discard_on(node, &target, call, deadline).await? {
-                    Some(Discard::Done(loss)) => return Ok(loss),
-                    Some(Discard::Refused(reason)) => refusal = Some(reason),
-                    Some(Discard::Intact) => has_response = true,
-                    None => {}
+    ) -> BoxFuture<'a, Result<AcceptedLoss, Error>> {
+        Box::pin(async move {
+            let target = self.router.partition(&at.topic, at.partition)?;
+            let error = |kind, reason: &str| Error::new(kind, format!("{}: {reason}", target.name));
+            let mut refusal = None;
+            let mut has_response = false;
+            let is_heard =
+                |node: &NodeId| *node == self.router.id() || !self.router.node().is_silent(*node);
+            // All requests visit the replicas in one order, so concurrent ones choose the same.
+            for &(ignores_silence, accepts_doubts) in
+                passes(force, target.candidates.iter().all(is_heard))
+            {
+                let call = DiscardEntries { offset, ignores_silence, accepts_doubts };
+                for &node in &target.candidates {
+                    match self.discard_on(node, &target, call, deadline).await? {
+                        Some(Discard::Done(loss)) => return Ok(loss),
+                        Some(Discard::Refused(reason)) => refusal = Some(reason),
+                        Some(Discard::Intact) => has_response = true,
+                        None => {}
+                    }
                 }
             }
-        }
-        if let Some(reason) = refusal {
-            return Err(error(ErrorKind::IllegalState, &reason));
-        }
-        if self.router.image().topic(&at.topic)?.settings.is_tiered() {
-            let offsets = self.tiering.discard(at, offset, force, deadline).await?;
-            return Ok(AcceptedLoss { offsets: vec![offsets], notes: Vec::new() });
-        }
-        if has_response {
-            let reason = format!("offset {offset} is not damaged, so nothing is discarded");
-            return Err(error(ErrorKind::IllegalState, &reason));
-        }
-        self.check_level().map_err(|reason| error(ErrorKind::IllegalState, &reason))?;
-        Err(error(ErrorKind::BrokerUnavailable, "none of its replicas can be reached"))
+            if let Some(reason) = refusal {
+                return Err(error(ErrorKind::IllegalState, &reason));
+            }
+            if self.router.image().topic(&at.topic)?.settings.is_tiered() {
+                let offsets = self.tiering.discard(at, offset, force, deadline).await?;
+                return Ok(AcceptedLoss { offsets: vec![offsets], notes: Vec::new() });
+            }
+            if has_response {
+                let reason = format!("offset {offset} is not damaged, so nothing is discarded");
+                return Err(error(ErrorKind::IllegalState, &reason));
+            }
+            self.check_level().map_err(|reason| error(ErrorKind::IllegalState, &reason))?;
+            Err(error(ErrorKind::BrokerUnavailable, "none of its replicas can be reached"))
+        })
     }
 
     /// Returns `None` if the broker has not received the call.

@@ -54,7 +54,7 @@ use recorder::Recorder;
 use samples::Samples;
 use server_core::config::LiveConfig;
 use server_core::stages::{self, Stages};
-use server_core::tasks::{Tasks, blocking};
+use server_core::tasks::{Tasks, blocking, boxed};
 use slow::SlowRequests;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -247,6 +247,7 @@ impl Monitor {
     }
 
     /// Returns the activity of every node that responds, sorted by node ID.
+    #[boxed]
     pub async fn activity(&self) -> Vec<NodeActivity> {
         let (mut all, ()) = join(self.query_peers(GetActivity), self.collect_saved_samples()).await;
         all.push(self.local_activity());
@@ -273,6 +274,7 @@ impl Monitor {
 
     /// Returns a consumer group's lag over the last ten minutes, oldest first, even if its
     /// coordinator changed.
+    #[boxed]
     pub async fn lag_history(&self, group: &str) -> Vec<LagSample> {
         let mut all = self.query_peers(GetLagHistory { group: group.to_owned() }).await.concat();
         all.extend(self.lags.history(group));

@@ -9,18 +9,21 @@ use protocol::api::{ActivitySample, EventView};
 use protocol::levels::HISTORY_LEVEL;
 use raft::NodeId;
 use server_core::metadata::METADATA_GROUP;
+use server_core::tasks::boxed;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 impl Monitor {
     /// Returns the latest `limit` events since `since_ms` (milliseconds since the Unix epoch) from
     /// all nodes that respond, oldest first.
+    #[boxed]
     pub async fn events(&self, since_ms: i64, limit: usize) -> Vec<EventView> {
         self.timeline(EventPosition::since(since_ms), limit).await.events
     }
 
     /// Returns the latest `limit` events after `position`, and the gaps among them.
     #[doc(hidden)]
+    #[boxed]
     pub async fn timeline(&self, position: EventPosition, limit: usize) -> Timeline {
         let limit = limit.min(EVENTS_MAX);
         let reports = self.reports(&position, limit).await;
@@ -35,6 +38,7 @@ impl Monitor {
 
     /// Resolves a position or an event's id, `NODE:NUMBER`. An unknown id is a gap.
     #[doc(hidden)]
+    #[boxed]
     pub async fn position_after(&self, id: &str) -> Result<EventPosition, EventGap> {
         if let Some(position) = EventPosition::parse(id) {
             return Ok(position);

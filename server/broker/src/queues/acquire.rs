@@ -18,6 +18,7 @@ use server_core::error::{Error, ErrorKind};
 use server_core::loss;
 use server_core::memory::{attach, memory_of};
 use server_core::queue::{DeliveryReceipt, Dispatcher, Holder, Next};
+use server_core::tasks::boxed;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -155,6 +156,7 @@ impl Queues {
     /// Locks available records, in the order of `leaders`, and returns them once the locks are
     /// replicated. It does not wait for records. The result omits the partitions that have neither
     /// records nor an error.
+    #[boxed]
     pub async fn acquire(
         &self,
         leaders: &[Arc<QueueLeader>],

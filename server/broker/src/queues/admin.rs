@@ -14,6 +14,7 @@ use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Image, Queue};
 use server_core::partition::{FetchFrom, Freshness};
 use server_core::queue::{InitialOffset, QueueSettings, SettingChanges, names};
+use server_core::tasks::boxed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,6 +43,7 @@ pub struct QueueEdit {
 impl Queues {
     /// Changes a queue and returns its new definition. The start offsets are fixed now, so the
     /// queue misses no record that is produced afterwards.
+    #[boxed]
     pub async fn edit(
         &self,
         name: &GroupName,
@@ -53,6 +55,7 @@ impl Queues {
 
     /// Restarts a queue in some partitions. Also returns the scheduled jobs that this skips.
     #[doc(hidden)]
+    #[boxed]
     pub async fn reset(
         &self,
         name: &GroupName,
@@ -72,6 +75,7 @@ impl Queues {
 
     /// Creates a queue, and fails if a different one has its name.
     #[doc(hidden)]
+    #[boxed]
     pub async fn create(
         &self,
         name: &GroupName,
@@ -95,6 +99,7 @@ impl Queues {
     /// Changes a queue for a Kafka client. A queue that this creates starts with the cluster's
     /// defaults for share groups.
     #[doc(hidden)]
+    #[boxed]
     pub async fn edit_share_group(
         &self,
         name: &GroupName,
@@ -174,6 +179,7 @@ impl Queues {
     }
 
     /// Deletes a queue and its progress. Its topics keep their records.
+    #[boxed]
     pub async fn delete(&self, name: &GroupName, deadline: Instant) -> Result<(), Error> {
         self.router.image().require_queues()?;
         let change = Change::DeleteQueue(name.to_string());

@@ -9,6 +9,7 @@ use protocol::api::{DeadRecord, QUEUE_RECORDS_MAX};
 use protocol::{PartitionId, TopicPartition};
 use server_core::error::Error;
 use server_core::metadata::Queue;
+use server_core::tasks::boxed;
 use tokio::time::Instant;
 
 /// The maximum number of partitions that one page asks at the same time.
@@ -18,6 +19,7 @@ impl Queues {
     /// Returns up to `max` dead records from a position on, ordered by topic, partition and offset,
     /// and the record after them.
     #[doc(hidden)]
+    #[boxed]
     pub async fn list_dead(
         &self,
         queue: &Queue,

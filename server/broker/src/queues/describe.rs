@@ -12,6 +12,7 @@ use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
 use raft::NodeId;
 use server_core::error::Error;
 use server_core::metadata::{Image, Queue};
+use server_core::tasks::boxed;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,11 +31,13 @@ const SCHEDULE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Queues {
     /// Lists all queues with their totals, sorted by name.
+    #[boxed]
     pub async fn list(&self) -> Result<Vec<QueueSummary>, Error> {
         Ok(self.list_with_timing().await?.into_iter().map(|(summary, _)| summary).collect())
     }
 
     #[doc(hidden)]
+    #[boxed]
     pub async fn list_with_timing(&self) -> Result<Vec<(QueueSummary, QueueTiming)>, Error> {
         self.cluster.check_caught_up()?;
         let image = self.router.image();
@@ -50,11 +53,13 @@ impl Queues {
     }
 
     /// Describes a queue with those of its partitions whose leader responds.
+    #[boxed]
     pub async fn describe(&self, queue: &Queue) -> QueueView {
         self.describe_with_details(queue).await.0
     }
 
     #[doc(hidden)]
+    #[boxed]
     pub async fn describe_with_details(&self, queue: &Queue) -> (QueueView, Vec<PartitionDetails>) {
         let image = self.router.image();
         let details = self
@@ -84,6 +89,7 @@ impl Queues {
     /// first ready records. Until then, [`Self::local_partitions`] takes each new offset for a
     /// record.
     #[doc(hidden)]
+    #[boxed]
     pub async fn count_backlogs(&self) {
         let image = self.router.image();
         self.measure(image.queues().flat_map(|queue| self.local_leaders(queue)).collect()).await;

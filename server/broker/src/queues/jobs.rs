@@ -15,6 +15,7 @@ use protocol::{PartitionId, TopicName, TopicPartition};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Origin, Queue};
 use server_core::queue::{Arrival, Mark, Slot};
+use server_core::tasks::boxed;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -39,6 +40,7 @@ impl Queues {
     /// Returns up to `max` waiting jobs, ordered by delivery time, topic, partition and offset, and
     /// the job after them.
     #[doc(hidden)]
+    #[boxed]
     pub async fn list_jobs(
         &self,
         queue: &Queue,
@@ -81,6 +83,7 @@ impl Queues {
 
     /// Marks all waiting jobs that pass a filter.
     #[doc(hidden)]
+    #[boxed]
     pub async fn mark_matching(
         &self,
         queue: &Queue,
@@ -105,6 +108,7 @@ impl Queues {
 
     /// Marks the jobs at some offsets, and returns a result for each, in the same order.
     #[doc(hidden)]
+    #[boxed]
     pub async fn mark_jobs(
         &self,
         queue: &Queue,

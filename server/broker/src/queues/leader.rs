@@ -13,6 +13,7 @@ use server_core::partition::{
     CompactionDecisions, Partition, PartitionReadError, PartitionState, PartitionTransactions,
 };
 use server_core::queue::{Dispatcher, Disposition, Holder, PartitionQueues};
+use server_core::tasks::boxed;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -97,6 +98,7 @@ pub struct PendingCommit {
 
 impl PendingCommit {
     /// Waits until the changes are committed. After an error, their outcome is unknown.
+    #[boxed]
     pub async fn wait(&self, deadline: Instant) -> Result<(), NotServed> {
         let QueueLeader { committed, closed, target, .. } = &*self.leader;
         let mut committed = committed.subscribe();
@@ -210,6 +212,7 @@ impl QueueLeader {
     }
 
     /// Waits until one of `leaders` may have a record to deliver, or has stopped. It locks nothing.
+    #[boxed]
     pub async fn await_any(leaders: &[Arc<Self>]) {
         if leaders.is_empty() {
             return std::future::pending().await;

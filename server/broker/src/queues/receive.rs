@@ -19,6 +19,7 @@ use server_core::error::{Error, ErrorKind};
 use server_core::metadata::Queue;
 use server_core::queue::{Holder, LOCK_MS};
 use server_core::stages::{self, Stage};
+use server_core::tasks::boxed;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -193,6 +194,7 @@ impl Queues {
 
     /// Waits until the queue with the name of `queue` reads other topics, or no longer exists.
     #[doc(hidden)]
+    #[boxed]
     pub async fn topics_changed(&self, queue: &Queue) {
         let is_unchanged = |current: &Arc<Queue>| {
             current.id == queue.id && current.topics.keys().eq(queue.topics.keys())

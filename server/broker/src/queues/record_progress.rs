@@ -8,6 +8,7 @@ use protocol::batch::RecordRef;
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
 use server_core::queue::{Arrival, RecordProgress};
+use server_core::tasks::boxed;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
@@ -36,6 +37,7 @@ impl Call for GetRecordProgress {
 impl Queues {
     /// Returns the progress of `queues` with a record. It omits those that were changed meanwhile.
     #[doc(hidden)]
+    #[boxed]
     pub async fn record_progress(
         &self,
         queues: Vec<String>,

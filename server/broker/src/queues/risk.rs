@@ -16,7 +16,7 @@ use server_core::metadata::settings::canonical_changes;
 use server_core::partition::FetchFrom;
 use server_core::queue::SCHEDULE_MS_MAX;
 use server_core::retention::{Extent, Removals, Retention};
-use server_core::tasks::blocking;
+use server_core::tasks::{blocking, boxed};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
@@ -37,6 +37,7 @@ impl Queues {
     /// Fails unless a change of a topic's settings is known to remove no jobs. It guards the
     /// requests whose responses cannot report a loss.
     #[doc(hidden)]
+    #[boxed]
     pub async fn check_settings_keep_jobs(
         &self,
         name: &TopicName,
@@ -48,6 +49,7 @@ impl Queues {
 
     /// Like [`Queues::check_settings_keep_jobs`], for an edit of a queue.
     #[doc(hidden)]
+    #[boxed]
     pub async fn check_edit_keeps_jobs(&self, name: &str, edit: &QueueEdit) -> Result<(), Error> {
         let count = Box::pin(self.at_risk_from_edit(name, edit)).await?;
         require_none(
@@ -60,6 +62,7 @@ impl Queues {
     /// Counts the jobs in the topics that an edit removes from a queue, and before the offsets to
     /// which it resets the queue.
     #[doc(hidden)]
+    #[boxed]
     pub async fn at_risk_from_edit(
         &self,
         name: &str,
@@ -85,6 +88,7 @@ impl Queues {
     /// Counts the jobs that a topic would lose after a change of its settings. A change that keeps
     /// every record for at least as long counts none, so it is possible during any failure.
     #[doc(hidden)]
+    #[boxed]
     pub async fn at_risk_from_settings(
         &self,
         name: &TopicName,
@@ -117,6 +121,7 @@ impl Queues {
 
     /// Counts the jobs below some offsets, in one queue or in all.
     #[doc(hidden)]
+    #[boxed]
     pub async fn at_risk_below(
         &self,
         offsets: BTreeMap<TopicPartition, u64>,
@@ -144,6 +149,7 @@ impl Queues {
 
     /// Returns the next delivery time of each queue that has one, by the name of the queue.
     #[doc(hidden)]
+    #[boxed]
     pub async fn next_due_times(&self, queue: Option<&str>) -> BTreeMap<String, i64> {
         let call = GetSchedules { queue: queue.map(str::to_owned), counts_risks: false };
         let mut times = BTreeMap::new();
@@ -158,6 +164,7 @@ impl Queues {
     /// Returns a warning for each queue and topic in which retention is about to remove jobs, or
     /// compaction can.
     #[doc(hidden)]
+    #[boxed]
     pub async fn schedule_warnings(&self) -> Vec<String> {
         let mut totals: BTreeMap<(String, String), u64> = BTreeMap::new();
         for status in self.gather_schedules(GetSchedules { queue: None, counts_risks: true }).await

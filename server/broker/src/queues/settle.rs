@@ -11,6 +11,7 @@ use raft::GroupId;
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::Queue;
 use server_core::queue::{DELAY_MS_MAX, DeliveryReceipt, Disposition, Holder, LOCK_MS, names};
+use server_core::tasks::boxed;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::{Range, RangeInclusive};
@@ -56,6 +57,7 @@ impl Queues {
 
     /// Applies one decision to deliveries, and returns the status of each. After an error, nothing
     /// has changed.
+    #[boxed]
     pub async fn settle(
         &self,
         queue: &Queue,
@@ -112,6 +114,7 @@ impl Queues {
     /// Queues dead records again: all of them, or those among some offsets of one partition.
     /// Returns their number. After an error, some may have been queued, and the request can be
     /// repeated.
+    #[boxed]
     pub async fn redrive(
         &self,
         queue: &Queue,

@@ -7,11 +7,13 @@ use protocol::TopicPartition;
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::Queue;
 use server_core::queue::{CopySource, Progress, TRANSFER_BYTES_MAX};
+use server_core::tasks::boxed;
 use tokio::time::Instant;
 
 impl Queues {
     /// Returns the encoded progress of a queue in a partition.
     #[doc(hidden)]
+    #[boxed]
     pub async fn export_progress(
         &self,
         queue: &Queue,
@@ -26,6 +28,7 @@ impl Queues {
 
     /// Replaces the progress of a queue in a partition with one that `source` has exported.
     #[doc(hidden)]
+    #[boxed]
     pub async fn import_progress(
         &self,
         queue: &Queue,

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::Origin;
 use server_core::partition::{Freshness, LogEnds, Partition, PartitionRead, ReadView};
+use server_core::tasks::boxed;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,6 +99,7 @@ impl Message for CopyTransactions {
 impl Replicas {
     /// Reads committed batches with their commit markers, without waiting for any.
     #[doc(hidden)]
+    #[boxed]
     pub async fn read_with_markers(&self, fetch: Fetch) -> Result<PartitionRead, Error> {
         self.require_copied_transactions()?;
         let Fetch { topic, partition, from, bytes_max, freshness, .. } = fetch;
@@ -114,6 +116,7 @@ impl Replicas {
     /// Appends batches and commit markers of another log at their original offsets, for the session
     /// that claimed the topic.
     #[doc(hidden)]
+    #[boxed]
     pub async fn copy_transactions(
         &self,
         session: Uuid,
@@ -129,6 +132,7 @@ impl Replicas {
 
     /// Ends the unfinished transactions of a copy, for the session that claimed the topic.
     #[doc(hidden)]
+    #[boxed]
     pub async fn end_copied(
         &self,
         session: Uuid,
@@ -145,6 +149,7 @@ impl Replicas {
     /// Aborts the unfinished transactions of topics that were just promoted. The sweep covers the
     /// partitions that fail.
     #[doc(hidden)]
+    #[boxed]
     pub async fn abort_promoted(&self, topics: &[TopicName], deadline: Instant) {
         let held = self.held_back(Some(topics)).await;
         let targets = held.into_iter().filter(|it| it.is_unfinished_copy).filter_map(|it| {

@@ -25,6 +25,7 @@ use raft::{NotAppended, Offset, Outcome};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::settings::BATCH_BYTES_MAX;
 use server_core::partition::{Freshness, LogEnds, Partition};
+use server_core::tasks::boxed;
 use std::convert::identity;
 use std::io;
 use tokio::time::Instant;
@@ -85,6 +86,7 @@ impl Replicas {
     /// Appends batches of another log to a partition at their original offsets, and returns the new
     /// ends of the log. Batches that are already present are skipped. A claimed topic treats the
     /// caller like any other writer.
+    #[boxed]
     pub async fn copy(
         &self,
         topic: &TopicName,
@@ -102,6 +104,7 @@ impl Replicas {
 
     /// Appends batches of another log at their original offsets, on behalf of the session that has
     /// claimed the topic.
+    #[boxed]
     pub async fn copy_claimed(
         &self,
         session: Uuid,

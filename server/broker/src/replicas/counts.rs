@@ -10,6 +10,7 @@ use protocol::levels::COUNTS_LEVEL;
 use serde::{Deserialize, Serialize};
 use server_core::error::Error;
 use server_core::partition::{Freshness, Partition, StableEnds};
+use server_core::tasks::boxed;
 use tokio::time::Instant;
 
 /// Counts the records that a committed read from each of `starts` would return now.
@@ -65,6 +66,7 @@ impl Replicas {
     /// Returns the number of records that a committed read from `start` would return, according to
     /// the leader.
     #[doc(hidden)]
+    #[boxed]
     pub async fn count_from(&self, at: &TopicPartition, start: u64) -> Result<Counted, Error> {
         if !self.router.image().has_level(COUNTS_LEVEL) {
             let stable = self.stable_ends(&at.topic, at.partition, Freshness::Leader).await?;
@@ -124,6 +126,7 @@ impl Replicas {
     /// Returns the offset of the first of a partition's last `count` records, or its log start if
     /// it has fewer.
     #[doc(hidden)]
+    #[boxed]
     pub async fn offset_of_last(
         &self,
         at: &TopicPartition,

@@ -12,6 +12,7 @@ use raft::{GroupId, NodeId, Role};
 use serde::{Deserialize, Serialize};
 use server_core::metadata::{Image, METADATA_GROUP, Placement};
 use server_core::partition::Freshness;
+use server_core::tasks::boxed;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -41,6 +42,7 @@ impl Replicas {
     /// their high watermark. It omits those whose leader does not respond. The size of the result
     /// is bounded by the number of partitions.
     #[doc(hidden)]
+    #[boxed]
     pub async fn held_back(&self, topics: Option<&[TopicName]>) -> Vec<HeldPartition> {
         let image = self.router.image();
         let topics: Vec<_> = match topics {

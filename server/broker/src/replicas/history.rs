@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use server_core::compaction::Goal;
 use server_core::error::Error;
 use server_core::partition::{Freshness, StableEnds};
+use server_core::tasks::boxed;
 use server_core::transaction::TransactionalId;
 use tokio::time::Instant;
 
@@ -55,6 +56,7 @@ impl Replicas {
     /// Returns the history of a partition with its transactions. The cluster must be at feature
     /// level 4.
     #[doc(hidden)]
+    #[boxed]
     pub async fn transaction_history(
         &self,
         topic: &TopicName,
@@ -68,6 +70,7 @@ impl Replicas {
 
     /// Returns the history of a partition, including everything that was acknowledged before the
     /// call.
+    #[boxed]
     pub async fn history(
         &self,
         topic: &TopicName,

@@ -20,6 +20,7 @@ use server_core::partition::{
     Enlistment, EpochEnd, FetchFrom, Freshness, LogEnds, Partition, PartitionRead, ReadView,
     StableEnds, Submitter,
 };
+use server_core::tasks::boxed;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -243,6 +244,7 @@ impl Replicas {
     }
 
     /// Searches as [`Replicas::find_by_timestamp`] does, below the end that `isolation` sets.
+    #[boxed]
     pub async fn find_local_by_timestamp(
         &self,
         partition: &LocalPartition,
@@ -263,6 +265,7 @@ impl Replicas {
 
     /// Returns the largest record timestamp in a partition that this node leads, or `None` if it is
     /// empty.
+    #[boxed]
     pub async fn local_max_timestamp(
         &self,
         partition: &LocalPartition,
@@ -273,6 +276,7 @@ impl Replicas {
     }
 
     /// Returns the end offset of a leader epoch in a partition that this node leads.
+    #[boxed]
     pub async fn local_epoch_end(
         &self,
         partition: &LocalPartition,

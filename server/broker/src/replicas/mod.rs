@@ -108,7 +108,7 @@ use server_core::error::{Error, ErrorKind};
 use server_core::memory::NodeMemory;
 use server_core::metadata::Topic;
 use server_core::partition::{Freshness, LogEnds, PartitionRead, PartitionState, StableEnds};
-use server_core::tasks::Tasks;
+use server_core::tasks::{Tasks, boxed};
 use server_core::tier::RemoteTier;
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -252,6 +252,7 @@ impl Replicas {
 
     /// Returns the offset at which a read would start and the ends of the log, but no batches.
     #[doc(hidden)]
+    #[boxed]
     pub async fn locate(
         &self,
         source: ReadSource,
@@ -343,6 +344,7 @@ impl Replicas {
     }
 
     /// Returns the log start offset and the high watermark of a partition.
+    #[boxed]
     pub async fn tail(
         &self,
         topic: &TopicName,
@@ -354,6 +356,7 @@ impl Replicas {
     }
 
     /// Returns the offset range and the last stable offset of a partition.
+    #[boxed]
     pub async fn stable_ends(
         &self,
         topic: &TopicName,
@@ -381,6 +384,7 @@ impl Replicas {
     }
 
     /// Advances the log start offset of a partition to `offset`.
+    #[boxed]
     pub async fn trim(
         &self,
         topic: &TopicName,

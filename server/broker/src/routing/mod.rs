@@ -51,6 +51,7 @@ pub(crate) use permits::Permit;
 pub(crate) use permitted::GetPermit;
 pub(crate) use relay::RELAY_KIND;
 
+use bytes::Bytes;
 use call::CallContext;
 use hints::LeaderHints;
 use leader_search::{AttemptFailure, LeaderSearch};
@@ -65,6 +66,7 @@ use server_core::error::{Error, ErrorKind};
 use server_core::loss::LostPart;
 use server_core::metadata::{Image, METADATA_GROUP, Placement};
 use server_core::stages::{self, Stage};
+use server_core::tasks::boxed;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
@@ -122,9 +124,10 @@ struct Path {
     safety: RetrySafety,
 }
 
-/// The result of one attempt. An outer error means that the call may be retried, and includes the
-/// leader if the broker named one.
-type AttemptResult<R> = Result<Result<R, Error>, (AttemptFailure, Option<NodeId>)>;
+/// The reason why a call may be retried, and the leader if the broker named one.
+type Retry = (AttemptFailure, Option<NodeId>);
+/// The result of one attempt.
+type AttemptResult<R> = Result<Result<R, Error>, Retry>;
 
 /// Finds the leaders of Raft groups and sends calls to them.
 pub(crate) struct Router {
@@ -334,29 +337,23 @@ impl Router {
         };
         match response {
             Ok(Ok(reply)) => Ok(Ok(reply)),
-            Ok(Err(NotServed::Failed(error)))
+            Ok(Err(refusal)) => self.after_refusal(refusal, safety).map(Err),
+            Err(error) => after_call_error(target, error, safety).map(Err),
+        }
+    }
+
+    /// Returns the final error of an attempt that a broker has not served, unless it is retried.
+    fn after_refusal(&self, refusal: NotServed, safety: RetrySafety) -> Result<Error, Retry> {
+        match refusal {
+            NotServed::Failed(error)
                 if error.kind == ErrorKind::OutcomeUnknown && safety == RetrySafety::Idempotent =>
             {
                 Err((AttemptFailure::NoResponse(error.message), None))
             }
-            Ok(Err(NotServed::Failed(error) | NotServed::Removed(error))) => Ok(Err(error)),
-            Ok(Err(NotServed::NotLeader { leader, address })) => {
+            NotServed::Failed(error) | NotServed::Removed(error) => Ok(error),
+            NotServed::NotLeader { leader, address } => {
                 self.record_leader_address(leader, address.as_deref());
                 Err((AttemptFailure::NotLeader, leader))
-            }
-            Err(CallError::NotSent { to, why: reason }) => {
-                let reason = format!("broker {to} cannot be reached: {reason}");
-                Err((AttemptFailure::NotSent(reason), None))
-            }
-            Err(CallError::Unanswered { to, why: reason })
-                if safety == RetrySafety::NonIdempotent =>
-            {
-                let message = format!("{}: broker {to} did not respond: {reason}", target.name);
-                Ok(Err(Error::new(ErrorKind::OutcomeUnknown, message)))
-            }
-            Err(CallError::Unanswered { to, why: reason }) => {
-                let reason = format!("broker {to} did not respond: {reason}");
-                Err((AttemptFailure::NoResponse(reason), None))
             }
         }
     }
@@ -416,6 +413,27 @@ impl Router {
         let budget = if is_once { total_budget } else { budget };
         let context = CallContext { budget, trace: stages::sampled_trace_id() };
         let body = call::encode_request(call, context, permit);
+        let reply = self.exchange(envelope, via, group, body, grace, is_long_poll).await?;
+        drop(slot);
+        let (remote_stages, reply) = call::decode_reply(reply).map_err(|error| {
+            CallError::Unanswered { to, why: format!("cannot decode its response: {error}") }
+        })?;
+        stages::merge_remote(to, group, now.into_std(), &remote_stages);
+        Ok(reply)
+    }
+
+    /// Sends an encoded call, and waits for its reply until `grace` after a failover.
+    #[boxed]
+    async fn exchange(
+        &self,
+        envelope: Envelope,
+        via: Option<NodeId>,
+        group: GroupId,
+        body: Vec<Bytes>,
+        grace: Duration,
+        is_long_poll: bool,
+    ) -> Result<Bytes, CallError> {
+        let to = envelope.to;
         // If the caller cancels a long poll, its time counts as waiting for records rather than as
         // forwarding.
         let stage = if is_long_poll { Stage::Wait } else { Stage::Forward };
@@ -428,11 +446,6 @@ impl Router {
             }
         };
         timer.finish_as(Stage::Forward);
-        drop(slot);
-        let (remote_stages, reply) = call::decode_reply(reply).map_err(|error| {
-            CallError::Unanswered { to, why: format!("cannot decode its response: {error}") }
-        })?;
-        stages::merge_remote(to, group, now.into_std(), &remote_stages);
         Ok(reply)
     }
 
@@ -504,6 +517,28 @@ impl Router {
                 drop(timeout_at(until, roles.changed()).await);
             }
             None => sleep_until(until).await,
+        }
+    }
+}
+
+/// Returns the final error of an attempt without a response, unless it is retried.
+fn after_call_error(
+    target: &Target,
+    error: CallError,
+    safety: RetrySafety,
+) -> Result<Error, Retry> {
+    match error {
+        CallError::NotSent { to, why: reason } => {
+            let reason = format!("broker {to} cannot be reached: {reason}");
+            Err((AttemptFailure::NotSent(reason), None))
+        }
+        CallError::Unanswered { to, why: reason } if safety == RetrySafety::NonIdempotent => {
+            let message = format!("{}: broker {to} did not respond: {reason}", target.name);
+            Ok(Error::new(ErrorKind::OutcomeUnknown, message))
+        }
+        CallError::Unanswered { to, why: reason } => {
+            let reason = format!("broker {to} did not respond: {reason}");
+            Err((AttemptFailure::NoResponse(reason), None))
         }
     }
 }

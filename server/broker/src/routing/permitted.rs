@@ -4,6 +4,7 @@ use super::call::{Call, Lateness, NotServed, RetrySafety, plain_messages};
 use super::leader_search::AttemptFailure;
 use super::permits::{Effect, Permit};
 use super::{AttemptResult, Path, Router, Serve, Target, outcome_unknown};
+use futures::future::{BoxFuture, FutureExt};
 use raft::{NodeId, Role};
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind, WriteOutcome};
@@ -138,6 +139,20 @@ impl Router {
         // Boxed, because every caller's future would otherwise embed the handler's future.
         let served = Box::pin(component.serve(target, call, deadline));
         let Some(permit) = permit else { return served.await };
+        let mut reply = None;
+        let served = async { served.await.map(|served| reply = Some(served)) };
+        self.run_permitted(target, permit, is_once, Box::pin(served)).boxed().await?;
+        Ok(reply.expect("the call has succeeded"))
+    }
+
+    /// Runs a call for as long as its permit is valid. It is compiled once for all types of calls.
+    async fn run_permitted(
+        &self,
+        target: &Target,
+        permit: Permit,
+        is_once: bool,
+        served: BoxFuture<'_, Result<(), NotServed>>,
+    ) -> Result<(), NotServed> {
         let running = self.permits.start(permit.number, Instant::now());
         if planted!(LateCallApplied) && running.is_none() {
             return served.await;

@@ -23,6 +23,7 @@ use server_core::registry::{
     Catalog, Change, ChangeOutcome, Decision, ROLLBACK_HEADER, Record, RegistryError, TOPIC,
     topic_name,
 };
+use server_core::tasks::boxed;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage::planted;
@@ -52,6 +53,7 @@ impl Call for ChangeSchemas {
 
 impl Schemas {
     /// Carries out a change, and creates the topic for the first one.
+    #[boxed]
     pub async fn change(
         &self,
         change: Change,

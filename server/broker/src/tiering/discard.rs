@@ -8,6 +8,7 @@ use raft::GroupId;
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
 use server_core::partition::{Freshness, Loss};
+use server_core::tasks::boxed;
 use server_core::tier::{
     DISCARDS_MAX, MESSAGE_PREFIX, ObjectError, Tier, TierChange, manifest_directory,
 };
@@ -51,6 +52,7 @@ impl Tiering {
     /// Gives up the damaged block, the missing object or the gap that contains an offset, and
     /// returns its offsets. Fails unless the leader confirms that they are lost or, with `force`,
     /// that they cannot be read.
+    #[boxed]
     pub async fn discard(
         &self,
         at: &TopicPartition,

@@ -21,6 +21,7 @@ use protocol::levels::{TIER_MANIFESTS_LEVEL, TIERING_LEVEL};
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::tier_location::{Generation, LocationChange, TAKEOVER_STEP};
+use server_core::tasks::boxed;
 use server_core::tier::{ObjectError, STALE_GENERATION, decode_checked, encode_checked};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -274,6 +275,7 @@ impl Tiering {
 
     /// Makes this cluster the owner of a location that it does not recognize, and returns whether
     /// that was necessary. Fails while another cluster uses the location.
+    #[boxed]
     pub async fn take_over(&self) -> Result<bool, Error> {
         let refusal = |kind, reason: &dyn std::fmt::Display| {
             Error::new(kind, format!("broker {}: {reason}", self.router.id()))

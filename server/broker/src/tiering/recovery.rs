@@ -8,6 +8,7 @@ use protocol::TopicName;
 use protocol::api::RecoveryView;
 use serde::{Deserialize, Serialize};
 use server_core::metadata::Image;
+use server_core::tasks::boxed;
 use server_core::tier::{OBJECTS_MAX, ObjectError, ObjectName, manifest_directory};
 use utoipa::ToSchema;
 use uuid::Uuid;
@@ -31,6 +32,7 @@ pub struct StoredPartition {
 impl Tiering {
     /// Returns the partitions of a recovery plan whose records in the location end after those of
     /// the survivor, or cannot be counted.
+    #[boxed]
     pub async fn stored_beyond(&self, plan: &RecoveryView) -> Vec<StoredPartition> {
         let image = self.router.image();
         let survivors = plan.survivors.iter().map(|it| (it.name.clone(), Some(it.end_offset)));

@@ -16,6 +16,7 @@ use protocol::levels::TRANSACTIONS_LEVEL;
 use protocol::{PartitionId, TopicName};
 use server_core::coordinator::transactions::{AbortCause, Action, Ending, Producer};
 use server_core::error::{Error, ErrorKind};
+use server_core::tasks::boxed;
 use server_core::transaction::TransactionalId;
 use std::ops::Bound;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -85,12 +86,14 @@ impl EndCounters {
 
 impl Transactions {
     /// Describes a transactional id.
+    #[boxed]
     pub async fn describe(&self, id: &TransactionalId) -> Result<TransactionView, Error> {
         let call = DescribeTransaction { id: id.clone() };
         self.call_coordinator(id, call, Instant::now() + READ_TIMEOUT).await.map(to_view)
     }
 
     /// Describes a transactional id that this node coordinates.
+    #[boxed]
     pub async fn describe_local(&self, id: &TransactionalId) -> Result<TransactionView, NotServed> {
         let deadline = Instant::now() + READ_TIMEOUT;
         let target = self.coordinator_of(id, deadline).await?;
@@ -98,6 +101,7 @@ impl Transactions {
     }
 
     /// Lists one page of the cluster's transactional ids.
+    #[boxed]
     pub async fn list(&self, filter: TransactionFilter) -> Result<TransactionPage, Error> {
         self.cluster.check_caught_up()?;
         let image = self.router.image();
@@ -122,6 +126,7 @@ impl Transactions {
     }
 
     /// Lists all ids of the coordinators that this node leads.
+    #[boxed]
     pub async fn list_local(&self) -> Result<Vec<TransactionSummary>, NotServed> {
         let deadline = Instant::now() + READ_TIMEOUT;
         let all = TransactionFilter {
@@ -141,6 +146,7 @@ impl Transactions {
     }
 
     /// Aborts the open transaction of an id, fences its epoch, and returns the id's new state.
+    #[boxed]
     pub async fn abort(&self, id: &TransactionalId) -> Result<TransactionView, Error> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         let call = DescribeTransaction { id: id.clone() };

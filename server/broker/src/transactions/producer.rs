@@ -12,6 +12,7 @@ use server_core::coordinator::GroupName;
 use server_core::coordinator::transactions::{Action, Reply, fenced};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::Placement;
+use server_core::tasks::boxed;
 use server_core::transaction::{ProducerEpoch, Protocol, TransactionalId};
 use std::time::Duration;
 use storage::planted;
@@ -34,6 +35,7 @@ pub struct ProducerRequest<'a> {
 impl Transactions {
     /// Returns the broker that currently coordinates a transactional id, if known. Creates the
     /// coordinators if there are none, and waits briefly for an election in progress.
+    #[boxed]
     pub async fn find_coordinator(&self, id: &TransactionalId) -> Result<Option<NodeId>, Error> {
         let target = self.coordinator_of(id, Instant::now() + REQUEST_TIMEOUT).await?;
         let placement = Placement::new(target.group, target.candidates);
@@ -43,6 +45,7 @@ impl Transactions {
 
     /// Gives a transactional id to a producer, which fences the previous one. Returns once the id's
     /// earlier transactions have ended in all their participants.
+    #[boxed]
     pub async fn init_producer(
         &self,
         id: &TransactionalId,

@@ -14,6 +14,7 @@ use super::{Transactions, unexpected};
 use crate::groups::{CommitOffsets, TransactionOffsets};
 use crate::replicas::{Append, PartitionBatches};
 use crate::routing::{Call, NotServed, Serve, Target};
+use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use protocol::api::{AppendedBatch, TransactionReceipt};
 use raft::GroupId;
@@ -121,19 +122,21 @@ impl Transactions {
     /// Returns the receipt of an earlier attempt of a request that is no longer valid. If there is
     /// none, no attempt that has begun will commit.
     #[doc(hidden)]
-    pub async fn find_receipt(
-        self: &Arc<Self>,
+    pub fn find_receipt<'a>(
+        self: &'a Arc<Self>,
         key: RequestKey,
         deadline: Instant,
-    ) -> Result<Option<TransactionReceipt>, Error> {
-        self.check_enabled()?;
-        let (target, reply) = self.begin(Some(key), Vec::new(), deadline).await?;
-        let Reply::Leased(Lease { id, serial, .. }) = reply else {
-            return duplicate_receipt(reply).map(Some);
-        };
-        // The key must be free for the corrected request.
-        let abort = AbortTransaction { id, serial, cause: AbortCause::Producer };
-        self.call(&target, abort, deadline).await.map(|()| None)
+    ) -> BoxFuture<'a, Result<Option<TransactionReceipt>, Error>> {
+        Box::pin(async move {
+            self.check_enabled()?;
+            let (target, reply) = self.begin(Some(key), Vec::new(), deadline).await?;
+            let Reply::Leased(Lease { id, serial, .. }) = reply else {
+                return duplicate_receipt(reply).map(Some);
+            };
+            // The key must be free for the corrected request.
+            let abort = AbortTransaction { id, serial, cause: AbortCause::Producer };
+            self.call(&target, abort, deadline).await.map(|()| None)
+        })
     }
 
     /// Begins a request's transaction, and returns its coordinator with the reply.

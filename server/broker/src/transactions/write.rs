@@ -14,6 +14,7 @@ use server_core::coordinator::GroupName;
 use server_core::coordinator::transactions::Reply;
 use server_core::error::{Error, ErrorKind};
 use server_core::partition::Enlistment;
+use server_core::tasks::boxed;
 use server_core::transaction::{ProducerEpoch, Protocol, Ticket, TransactionalId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,6 +44,7 @@ impl Transactions {
     }
 
     /// Appends a batch of a prepared write to a partition that this node leads.
+    #[boxed]
     pub async fn produce_local(
         &self,
         write: &TransactionalWrite,
@@ -57,6 +59,7 @@ impl Transactions {
     /// Starts [`Self::produce_local`] for a caller that starts its next batch only after this has
     /// returned.
     #[doc(hidden)]
+    #[boxed]
     pub async fn start_local(
         &self,
         write: &TransactionalWrite,

@@ -15,7 +15,7 @@ use super::aborts::{AbortCursor, is_pruned};
 use super::{Partition, PartitionReadError, StableEnds};
 use crate::compaction::Goal;
 use crate::records::records_within;
-use crate::tasks::blocking;
+use crate::tasks::{blocking, boxed};
 use parking_lot::Mutex;
 use protocol::api::Isolation;
 use protocol::batch::{self, RecordBatch, Sequenced};
@@ -110,6 +110,7 @@ impl Partition {
     /// Returns the number of records in each of `ranges` that a committed read returns. Above the
     /// last stable offset, it includes the records of open transactions. Any replica can count,
     /// also below its log start until that is purged.
+    #[boxed]
     pub async fn count_records(
         &self,
         ranges: Vec<Range<u64>>,
@@ -122,6 +123,7 @@ impl Partition {
 
     /// Returns the offset that is `records` records after `from`, or before it if that number is
     /// negative. The result stays within `bounds`.
+    #[boxed]
     pub async fn skip_records(
         &self,
         from: u64,
@@ -173,6 +175,7 @@ impl Partition {
     }
 
     /// Counts a complete stretch that is not counted yet. Returns whether there was one.
+    #[boxed]
     pub async fn count_next_stretch(&self) -> Result<bool, PartitionReadError> {
         let listed = self.state.counts.0.lock().uncounted.pop();
         let Some(stretch) = listed.or_else(|| self.list_uncounted()) else { return Ok(false) };

@@ -5,6 +5,7 @@ use super::losses::Adoption;
 use super::machine::Entry;
 use super::{Partition, PartitionReadError};
 use crate::memory::attach;
+use crate::tasks::boxed;
 use protocol::api::Isolation;
 use protocol::batch::RecordBatch;
 use raft::{Captured, Offset, Outcome};
@@ -14,6 +15,7 @@ use tokio::time::Instant;
 impl Partition {
     /// Reads the batches that the leader cannot read from its own log. They are committed, so this
     /// needs no lease. The result is empty if this replica has not applied them.
+    #[boxed]
     pub async fn read_for_leader(
         &self,
         offsets: Range<u64>,
@@ -38,6 +40,7 @@ impl Partition {
     }
 
     /// Records discarded offsets, and has all replicas [adopt](super::losses) this leader's state.
+    #[boxed]
     pub async fn settle_loss(&self, discarded: &[Range<u64>], deadline: Instant) -> Outcome {
         // The lost entries may have included the last trim.
         let log_start = self.group.watermark().log_start;

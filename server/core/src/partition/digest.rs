@@ -9,7 +9,7 @@ use super::isolation::{ReadView, StoredBatches, hide_batches};
 use super::{Partition, PartitionReadError, end_offset};
 use crate::compaction::Goal;
 use crate::memory::decompression;
-use crate::tasks::blocking;
+use crate::tasks::{blocking, boxed};
 use protocol::batch::{BatchError, HEADER_BYTES, RecordBatch};
 use raft::Offset;
 use serde::{Deserialize, Serialize};
@@ -115,6 +115,7 @@ impl Partition {
     /// Returns the contents of a non-empty prefix of `offsets`, which must be below this replica's
     /// last stable offset. The replica need not lead.
     #[doc(hidden)]
+    #[boxed]
     pub async fn contents(&self, offsets: Range<u64>, goal: Goal) -> Result<Contents, DigestError> {
         let restores = self.state.transactions.restores();
         if let Some(contents) = self.contents_without_read(&offsets, goal)? {

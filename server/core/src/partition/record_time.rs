@@ -3,7 +3,7 @@
 use super::plan::LoadedRead;
 use super::{Partition, PartitionReadError};
 use crate::memory::decompression;
-use crate::tasks::blocking;
+use crate::tasks::{blocking, boxed};
 use protocol::api::Isolation;
 use protocol::batch::record_timestamp;
 use raft::Offset;
@@ -13,6 +13,7 @@ impl Partition {
     /// Returns the timestamp of the record at `offset`, corrected by what the log knows about its
     /// append time. Any replica can read it. It reads the batch only if the header is not enough.
     #[doc(hidden)]
+    #[boxed]
     pub async fn record_time(&self, offset: u64) -> Result<Option<i64>, PartitionReadError> {
         let tier = self.tier().snapshot();
         let tiered_ms = tier.objects_from(offset).first().and_then(|object| object.appended_ms);

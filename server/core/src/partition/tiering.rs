@@ -4,7 +4,7 @@
 use super::isolation::StoredBatches;
 use super::machine::Entry;
 use super::{Partition, PartitionReadError};
-use crate::tasks::blocking;
+use crate::tasks::{blocking, boxed};
 use crate::tier::{
     BLOCK_BYTES, ObjectBuilder, ObjectError, Piece, PlannedObject, ReplicaTier, Tier, TierChange,
     TierCommand, Upload,
@@ -42,6 +42,7 @@ impl Partition {
     }
 
     /// Proposes a change that was decided on `tier`.
+    #[boxed]
     pub async fn change_tier(
         &self,
         tier: &Tier,
@@ -57,6 +58,7 @@ impl Partition {
 
     /// Reads the next object of `tier` from the log. Returns `None` if its records were trimmed or
     /// evicted meanwhile.
+    #[boxed]
     pub async fn build_object(
         &self,
         tier: &Tier,
@@ -125,6 +127,7 @@ impl Partition {
     }
 
     /// Downloads the block at an evicted offset anew, and updates what is known to be unreadable.
+    #[boxed]
     pub async fn find_loss(&self, tier: &Tier, offset: u64) -> Option<Loss> {
         let Piece::Object(mut object) = tier.piece_at(offset) else {
             self.tier().clear_failure(offset);

@@ -5,9 +5,10 @@ use super::downloads::{Downloads, WAIT_MAX};
 use super::format::{Block, ObjectIndex, length};
 use super::state::{Object, Piece, Tier};
 use super::store::{ObjectError, ObjectStore, StoreError, StoreResult};
-use crate::tasks::{Tasks, blocking};
+use crate::tasks::{Tasks, blocking, boxed};
 use bytes::Bytes;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use protocol::batch::RecordBatch;
 use std::io;
@@ -124,6 +125,7 @@ impl RemoteTier {
         Err(error)
     }
 
+    #[boxed]
     pub async fn put(&self, path: &str, chunks: Vec<Bytes>) -> Result<(), ObjectError> {
         let bytes = chunks.iter().map(|chunk| length(chunk)).sum();
         self.request(transfer_timeout(bytes), self.store()?.put(path, chunks)).await?;
@@ -132,10 +134,12 @@ impl RemoteTier {
     }
 
     /// Succeeds if an object exists and can be read.
+    #[boxed]
     pub async fn check_exists(&self, path: &str) -> Result<(), ObjectError> {
         self.request(REQUEST_TIMEOUT, self.store()?.get(path, 0..1)).await.map(drop)
     }
 
+    #[boxed]
     pub async fn list(
         &self,
         directory: &str,
@@ -144,6 +148,7 @@ impl RemoteTier {
         self.request(LIST_TIMEOUT, self.store()?.list(directory, count_max)).await
     }
 
+    #[boxed]
     pub async fn list_after(
         &self,
         directory: &str,
@@ -175,10 +180,12 @@ impl RemoteTier {
         }
     }
 
+    #[boxed]
     pub async fn directories(&self, directory: &str) -> Result<Vec<String>, ObjectError> {
         self.request(LIST_TIMEOUT, self.store()?.directories(directory)).await
     }
 
+    #[boxed]
     pub async fn delete(&self, path: &str) -> Result<(), ObjectError> {
         self.request(REQUEST_TIMEOUT, self.store()?.delete(path)).await
     }
@@ -230,11 +237,13 @@ impl RemoteTier {
     }
 
     /// Succeeds if an object has these contents.
+    #[boxed]
     pub async fn check_contents(&self, path: &str, contents: &[u8]) -> Result<(), ObjectError> {
         self.read_verified(path, 0..length(contents), crc32c::crc32c(contents)).await.map(drop)
     }
 
     /// Downloads the objects of a page, bypassing the cache.
+    #[boxed]
     pub async fn download_page(
         self: Arc<Self>,
         path: String,
@@ -247,55 +256,60 @@ impl RemoteTier {
 
     /// Succeeds if the location now has the index of an object intact, and all its blocks among
     /// `offsets`.
-    pub async fn check_object(
-        self: &Arc<Self>,
-        tier: &Tier,
-        object: &Object,
+    pub fn check_object<'a>(
+        self: &'a Arc<Self>,
+        tier: &'a Tier,
+        object: &'a Object,
         offsets: Range<u64>,
-    ) -> Result<(), ObjectError> {
-        let path = tier.path_of(object);
-        let index = Arc::clone(self).download_index(path.clone(), *object).await?;
-        if planted!(EvictUnverified) {
-            return Ok(());
-        }
-        let blocks = index.blocks_from(offsets.start);
-        let (blocks, _) =
-            blocks.split_at(blocks.partition_point(|it| it.offsets.start < offsets.end));
-        for run in blocks.chunks(VERIFIED_BLOCKS_MAX) {
-            let mut range = run.first().map_or(0..0, |first| first.bytes.start..first.bytes.start);
-            let mut crc = 0;
-            for block in run {
-                let length = usize::try_from(block.bytes.end - range.end).unwrap_or(usize::MAX);
-                crc = crc32c::crc32c_combine(crc, block.crc, length);
-                range.end = block.bytes.end;
+    ) -> BoxFuture<'a, Result<(), ObjectError>> {
+        Box::pin(async move {
+            let path = tier.path_of(object);
+            let index = Arc::clone(self).download_index(path.clone(), *object).await?;
+            if planted!(EvictUnverified) {
+                return Ok(());
             }
-            self.read_verified(&path, range, crc).await?;
-        }
-        Ok(())
+            let blocks = index.blocks_from(offsets.start);
+            let (blocks, _) =
+                blocks.split_at(blocks.partition_point(|it| it.offsets.start < offsets.end));
+            for run in blocks.chunks(VERIFIED_BLOCKS_MAX) {
+                let mut range =
+                    run.first().map_or(0..0, |first| first.bytes.start..first.bytes.start);
+                let mut crc = 0;
+                for block in run {
+                    let length = usize::try_from(block.bytes.end - range.end).unwrap_or(usize::MAX);
+                    crc = crc32c::crc32c_combine(crc, block.crc, length);
+                    range.end = block.bytes.end;
+                }
+                self.read_verified(&path, range, crc).await?;
+            }
+            Ok(())
+        })
     }
 
     /// Returns the uploaded batches of a range of offsets, evicted or not. Returns `None` unless
     /// all of them can be read now, and fit in `bytes_max`. Needs no running replica.
-    pub async fn batches(
-        self: &Arc<Self>,
-        tier: &Tier,
+    pub fn batches<'a>(
+        self: &'a Arc<Self>,
+        tier: &'a Tier,
         offsets: Range<u64>,
         bytes_max: usize,
-    ) -> Option<Vec<RecordBatch>> {
-        let mut batches = Vec::new();
-        let mut room = bytes_max;
-        let mut next = offsets.start;
-        while next < offsets.end {
-            let (end, block) = timeout(WAIT_MAX, self.block_at(tier, next)).await.ok()??;
-            for batch in
-                block.iter().filter(|it| offsets.contains(&it.base_offset().cast_unsigned()))
-            {
-                room = room.checked_sub(batch.bytes().len())?;
-                batches.push(batch.clone());
+    ) -> BoxFuture<'a, Option<Vec<RecordBatch>>> {
+        Box::pin(async move {
+            let mut batches = Vec::new();
+            let mut room = bytes_max;
+            let mut next = offsets.start;
+            while next < offsets.end {
+                let (end, block) = timeout(WAIT_MAX, self.block_at(tier, next)).await.ok()??;
+                for batch in
+                    block.iter().filter(|it| offsets.contains(&it.base_offset().cast_unsigned()))
+                {
+                    room = room.checked_sub(batch.bytes().len())?;
+                    batches.push(batch.clone());
+                }
+                next = end;
             }
-            next = end;
-        }
-        Some(batches)
+            Some(batches)
+        })
     }
 
     /// Returns the end offset and the batches of the block that contains an offset.
@@ -316,13 +330,15 @@ impl RemoteTier {
     }
 
     /// Returns the objects of a page.
-    pub async fn page(
-        self: &Arc<Self>,
-        path: &str,
-        page: &Object,
-    ) -> Result<Arc<Vec<Object>>, ObjectError> {
-        let download = || Arc::clone(self).download_page(path.to_owned(), *page).boxed();
-        self.pages.get((path.to_owned(), 0), page_memory(page), download).await
+    pub fn page<'a>(
+        self: &'a Arc<Self>,
+        path: &'a str,
+        page: &'a Object,
+    ) -> BoxFuture<'a, Result<Arc<Vec<Object>>, ObjectError>> {
+        Box::pin(async move {
+            let download = || Arc::clone(self).download_page(path.to_owned(), *page).boxed();
+            self.pages.get((path.to_owned(), 0), page_memory(page), download).await
+        })
     }
 
     pub(crate) async fn index(

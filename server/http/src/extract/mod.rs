@@ -3,6 +3,7 @@
 pub(super) mod body;
 pub(super) mod document;
 
+use crate::derives::IntoParams;
 use axum::extract::{FromRequestParts, Query, RawPathParams};
 use axum::http::Method;
 use axum::http::request::Parts;
@@ -10,7 +11,6 @@ use protocol::{PartitionId, TopicName};
 use serde::de::DeserializeOwned;
 use server_core::coordinator::{GroupName, MemberId};
 use server_core::error::{Error, ErrorKind};
-use utoipa::IntoParams;
 
 /// The topic in the request path. Every route with a `{topic}` lists this type among its OpenAPI
 /// parameters.

@@ -2,6 +2,7 @@
 
 use super::framing::Framing;
 use crate::codec::media::MediaType;
+use crate::derives::{IntoParams, ToSchema};
 use crate::extract::QueryParams;
 use crate::state::{HttpState, ResponseBudget};
 use axum::Json;
@@ -19,7 +20,6 @@ use std::convert::Infallible;
 use std::time::Duration;
 use storage::DiskState;
 use tokio::time::sleep;
-use utoipa::{IntoParams, ToSchema};
 
 /// The available media types for events. The first is the default.
 const OFFERED: &[MediaType] = &[MediaType::Json, MediaType::EventStream, MediaType::Ndjson];
@@ -86,7 +86,7 @@ pub(super) struct EarlierSamples {
 /// Each node stores up to 10,000 events on its disk. With `text/event-stream` or
 /// `application/x-ndjson`, the response is an unbounded stream that delivers events as they occur,
 /// and gaps as events of the kind `gap`. Send `Last-Event-ID` to resume it on any node.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/events", tag = "cluster", params(EventsParams),
     responses((status = 200, description = "The events",
         content((Events = "application/json"), (String = "text/event-stream"), (String = "application/x-ndjson"))))
@@ -186,7 +186,7 @@ impl EventStreamCursor {
 
 /// Returns each node's activity: totals for the last ten minutes, traffic by topic, and consumer
 /// group lag.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/activity", tag = "cluster",
     responses((status = 200, description = "The activity of each node", body = Activity))
 )]

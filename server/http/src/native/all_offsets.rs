@@ -2,6 +2,7 @@
 
 use super::topic::TimeParams;
 use crate::auth::RequestPrincipal;
+use crate::derives::IntoParams;
 use crate::extract::QueryParams;
 use crate::extract::document::JsonBody;
 use crate::state::HttpState;
@@ -18,7 +19,6 @@ use server_core::error::{Error, ErrorKind};
 use server_core::metadata::Image;
 use server_core::security::{Operation, ResourceKind};
 use std::collections::{BTreeMap, BTreeSet};
-use utoipa::IntoParams;
 
 /// The groups of one import that are committed concurrently.
 const CONCURRENT_GROUPS_MAX: usize = 64;
@@ -33,7 +33,7 @@ pub(super) struct PageParams {
 }
 
 /// Returns the committed offsets of all groups, one coordinator per page.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/offsets", tag = "copies",
     params(PageParams),
     responses((status = 200, description = "The offsets that the caller may describe", body = OffsetsPage))
@@ -60,7 +60,7 @@ pub(super) async fn export(
 ///
 /// The caller needs `Read` on each group and topic. A partition that a member of the group owns is
 /// refused.
-#[utoipa::path(
+#[openapi_macros::operation(
     put, path = "/v1/offsets", tag = "copies",
     params(TimeParams),
     request_body = OffsetsImport,

@@ -10,6 +10,7 @@ use crate::codec::media::MediaType;
 use crate::codec::record::shape::Record;
 use crate::codec::record::{IncomingRecord, JsonRecordFormat, RecordParser};
 use crate::codec::{idempotence, strict_json};
+use crate::derives::{IntoParams, ToSchema};
 use crate::extract::document::check_utf8;
 use crate::extract::{QueryParams, body};
 use crate::records::Encoder;
@@ -32,7 +33,6 @@ use server_core::security::Operation;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use utoipa::{IntoParams, ToSchema};
 
 /// The maximum number of topics that one request appends to.
 const TOPICS_MAX: usize = 1000;
@@ -103,7 +103,7 @@ struct TopicAppends<'a, 'c, 'p> {
 /// With an `Idempotency-Key`, a retry with the same body commits nothing more, and returns the
 /// original batches with `duplicate: true`. The same key with a different body is rejected
 /// with 422. Each user has their own keys.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/transactions", tag = "transactions",
     params(
         ("Idempotency-Key" = Option<String>, Header, description = "Identifies the request for deduplication; 1 to 256 bytes"),

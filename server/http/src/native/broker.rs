@@ -1,6 +1,7 @@
 //! `PATCH` and `DELETE /v1/brokers/{broker}`: draining, decommissioning and removing brokers.
 
 use super::topic::TimeParams;
+use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::extract::{NamedPathParams, QueryParams};
 use crate::response::as_body_error;
@@ -13,7 +14,6 @@ use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::BrokerState;
-use utoipa::ToSchema;
 
 /// A change to a broker's state.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -34,7 +34,7 @@ pub(super) struct BrokerChange {
 ///
 /// `leaving` is rejected with 409 if one of the broker's replicas cannot be placed on any other
 /// broker.
-#[utoipa::path(
+#[openapi_macros::operation(
     patch, path = "/v1/brokers/{broker}", tag = "cluster",
     params(("broker" = u64, Path, description = "The id of the broker"), TimeParams),
     request_body = BrokerChange,
@@ -67,7 +67,7 @@ pub(super) async fn alter(
 }
 
 /// Permanently removes an unreachable broker that has no replicas. Its id is never reused.
-#[utoipa::path(
+#[openapi_macros::operation(
     delete, path = "/v1/brokers/{broker}", tag = "cluster",
     params(("broker" = u64, Path, description = "The id of the broker"), TimeParams),
     responses((status = 204, description = "The broker was removed"))
@@ -97,7 +97,7 @@ pub(super) struct StopCheck {
 /// A broker is safe to stop if each of its partitions keeps a majority of in-sync replicas. Only
 /// replicas that respond during this request count. A rolling restart waits for this check before
 /// it stops each node.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/brokers/{broker}/safe-to-stop", tag = "cluster",
     params(("broker" = u64, Path, description = "The id of the broker")),
     responses((status = 200, description = "Whether the broker can be stopped, and any obstacles", body = StopCheck))

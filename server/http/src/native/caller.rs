@@ -1,6 +1,7 @@
 //! `GET /v1/permissions`: the operations that the caller may perform.
 
 use crate::auth::RequestPrincipal;
+use crate::derives::{IntoParams, ToSchema};
 use crate::extract::QueryParams;
 use crate::state::HttpState;
 use axum::Json;
@@ -10,7 +11,6 @@ use server_broker::LoginPolicy;
 use server_core::security::Operation::{
     self, Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
 };
-use utoipa::{IntoParams, ToSchema};
 
 const CLUSTER_OPERATIONS: &[Operation] = &[Create, Alter, Describe, DescribeConfigs, AlterConfigs];
 const TOPIC_OPERATIONS: &[Operation] =
@@ -57,7 +57,7 @@ pub(super) struct CallerPermissions {
 ///
 /// The response depends only on the caller's ACLs, so it does not reveal whether a topic or a group
 /// exists.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/permissions", tag = "security", params(PermissionsParams),
     responses((status = 200, description = "The caller's permissions", body = CallerPermissions))
 )]

@@ -3,6 +3,7 @@
 
 use super::topic::TimeParams;
 use crate::auth::RequestPrincipal;
+use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::extract::{NamedPathParams, QueryParams, TopicPath};
 use crate::response::as_body_error;
@@ -20,7 +21,6 @@ use serde::{Deserialize, Serialize};
 use server_broker::Created;
 use server_core::error::{Error, ErrorKind};
 use server_core::security::{Operation, ResourceKind};
-use utoipa::ToSchema;
 use uuid::Uuid;
 
 /// The bytes that are kept of an error in a report.
@@ -46,7 +46,7 @@ pub(super) struct Promotion {
 /// While the session sends heartbeats, the topic accepts only `copy` requests that name it. If
 /// another session holds the claim, the request waits until that session sends heartbeats (409) or
 /// expires.
-#[utoipa::path(
+#[openapi_macros::operation(
     put, path = "/v1/topics/{topic}/origin", tag = "copies",
     params(TopicPath, TimeParams),
     request_body = Claim,
@@ -75,7 +75,7 @@ pub(super) async fn claim(
 }
 
 /// Records newer leader epochs of the source of a claimed topic.
-#[utoipa::path(
+#[openapi_macros::operation(
     patch, path = "/v1/topics/{topic}/origin", tag = "copies",
     params(TopicPath, TimeParams),
     request_body = EpochsUpdate,
@@ -93,7 +93,7 @@ pub(super) async fn record_epochs(
 }
 
 /// Renews a session and reports its progress.
-#[utoipa::path(
+#[openapi_macros::operation(
     put, path = "/v1/copy-sessions/{session}", tag = "copies",
     params(("session" = Uuid, Path, description = "The session"), TimeParams),
     request_body = CopyHeartbeat,
@@ -127,7 +127,7 @@ pub(super) async fn heartbeat(
 }
 
 /// Ends a session, so that its topics accept other writers at once.
-#[utoipa::path(
+#[openapi_macros::operation(
     delete, path = "/v1/copy-sessions/{session}", tag = "copies",
     params(("session" = Uuid, Path, description = "The session"), TimeParams),
     responses((status = 204, description = "The session has no claims"))
@@ -143,7 +143,7 @@ pub(super) async fn release(
 }
 
 /// Returns the state and the lag of each mirrored topic.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/mirrors", tag = "copies",
     params(TimeParams),
     responses((status = 200, description = "The topics that the caller may describe", body = Mirrors))
@@ -162,7 +162,7 @@ pub(super) async fn mirrors(
 ///
 /// Transactions that were copied only in part are aborted. This request does not check the lag;
 /// `ottla mirror promote` does. It needs `Alter` on each topic.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/mirrors/promote", tag = "copies",
     params(TimeParams),
     request_body = Promotion,

@@ -3,6 +3,7 @@
 
 use super::topic::TimeParams;
 use crate::auth::RequestPrincipal;
+use crate::derives::{IntoParams, ToSchema};
 use crate::extract::QueryParams;
 use crate::state::HttpState;
 use crate::tier_health;
@@ -15,7 +16,6 @@ use server_broker::BLOCKING_AGE_MS;
 use server_core::error::Error;
 use server_core::security::tls::BrokerCertificates;
 use server_core::security::{Operation, ResourceKind};
-use utoipa::{IntoParams, ToSchema};
 
 /// All brokers of the cluster.
 #[derive(Serialize, ToSchema)]
@@ -41,7 +41,7 @@ impl HealthParams {
 }
 
 /// Returns this node's view of the cluster.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/cluster", tag = "cluster",
     responses((status = 200, description = "The cluster", body = ClusterView))
 )]
@@ -54,7 +54,7 @@ pub(super) async fn cluster(State(state): State<HttpState>) -> Json<ClusterView>
 /// Raises the cluster's feature level to the highest level that all brokers support. After that,
 /// brokers that run older versions are rejected. Fails with 409 while a broker runs an older
 /// version than the others.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/cluster/finalize", tag = "cluster", params(TimeParams),
     responses((status = 200, description = "The cluster with its new feature level", body = ClusterView))
 )]
@@ -66,7 +66,7 @@ pub(super) async fn finalize(
 }
 
 /// Lists the brokers of the cluster.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/brokers", tag = "cluster",
     responses((status = 200, description = "All brokers", body = Brokers))
 )]
@@ -77,7 +77,7 @@ pub(super) async fn brokers(State(state): State<HttpState>) -> Json<Brokers> {
 /// Returns the cluster's health.
 ///
 /// Queries every broker. The status is 200 even if the cluster is unhealthy.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/cluster/health", tag = "cluster", params(HealthParams),
     responses((status = 200, description = "The health report", body = HealthReport))
 )]
@@ -110,7 +110,7 @@ pub(super) struct ClusterCertificates {
 /// Returns the certificates that the brokers use.
 ///
 /// Queries every broker. One that is down, unsecured or older than version 0.5 is left out.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/cluster/certificates", tag = "cluster",
     responses((status = 200, description = "The certificates by broker", body = ClusterCertificates))
 )]

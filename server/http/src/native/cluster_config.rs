@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 /// Returns the cluster-wide settings that can be changed at runtime.
 ///
 /// The default of each setting comes from this node's flags, environment or configuration file.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/cluster/config", tag = "cluster",
     responses((status = 200, description = "All dynamic settings", body = Settings))
 )]
@@ -25,7 +25,7 @@ pub(super) async fn show(State(state): State<HttpState>) -> Json<Settings> {
 }
 
 /// Changes dynamic settings on all brokers; `null` reverts a setting to each broker's own value.
-#[utoipa::path(
+#[openapi_macros::operation(
     patch, path = "/v1/cluster/config", tag = "cluster", params(TimeParams),
     request_body = BTreeMap<String, Option<String>>,
     responses((status = 200, description = "All dynamic settings after the change", body = Settings))

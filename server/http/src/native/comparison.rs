@@ -1,6 +1,7 @@
 //! `/v1/cluster/comparison` and `/v1/cluster/repair`: compares and repairs the replicas of a log.
 
 use super::topic::TimeParams;
+use crate::derives::{IntoParams, ToSchema};
 use crate::extract::QueryParams;
 use crate::extract::document::JsonBody;
 use crate::state::HttpState;
@@ -11,7 +12,6 @@ use protocol::api::{ComparableLogs, ComparisonPage, ReplicaRepair};
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use server_core::error::Error;
-use utoipa::{IntoParams, ToSchema};
 
 /// The query parameters that select logs.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -49,7 +49,7 @@ pub(super) struct RepairRequest {
 }
 
 /// Lists the logs whose replicas can be compared.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/cluster/comparison", tag = "cluster", params(LogsParams),
     responses((status = 200, description = "The logs with more than one replica", body = ComparableLogs))
 )]
@@ -65,7 +65,7 @@ pub(super) async fn comparable_logs(
 ///
 /// One request reads about 32 MiB on each replica. Repeat it with `from` and `until` while the
 /// response has a `next`. A difference makes the cluster unhealthy until it is repaired.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/cluster/comparison", tag = "cluster", params(TimeParams), request_body = ComparisonRequest,
     responses((status = 200, description = "The result for this part of the log", body = ComparisonPage))
 )]
@@ -84,7 +84,7 @@ pub(super) async fn compare_replicas(
 /// Compare the whole log first, because the repair considers only the known differences. It
 /// continues after the response, and has ended when neither the health report nor `GET /v1/moves`
 /// lists the log.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/cluster/repair", tag = "cluster", params(TimeParams), request_body = RepairRequest,
     responses((status = 200, description = "The repair has begun", body = ReplicaRepair))
 )]

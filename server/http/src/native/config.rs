@@ -2,6 +2,7 @@
 
 use super::topic::{TimeParams, settings_as_strings};
 use crate::codec::strict_json::SettingText;
+use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::extract::{QueryParams, TopicPath};
 use crate::response::as_body_error;
@@ -12,7 +13,6 @@ use protocol::api::{JobsAtRisk, SettingView};
 use serde::Serialize;
 use server_core::error::Error;
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
 
 /// The settings of a topic or of the cluster.
 #[derive(Serialize, ToSchema)]
@@ -33,7 +33,7 @@ impl Settings {
 }
 
 /// Returns a topic's settings.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/topics/{topic}/config", tag = "topics",
     params(TopicPath),
     responses((status = 200, description = "All settings", body = Settings))
@@ -46,7 +46,7 @@ pub(super) async fn show(
 }
 
 /// Changes a topic's settings; `null` resets one to its default.
-#[utoipa::path(
+#[openapi_macros::operation(
     patch, path = "/v1/topics/{topic}/config", tag = "topics",
     params(TopicPath, TimeParams),
     request_body = BTreeMap<String, Option<String>>,

@@ -4,6 +4,7 @@ use super::topic::TimeParams;
 use super::trim::Ends;
 use crate::codec::media::MediaType;
 use crate::codec::record::shape::Binary;
+use crate::derives::{IntoParams, ToSchema};
 use crate::extract::body;
 use crate::extract::document::JsonBody;
 use crate::extract::{PartitionPath, QueryParams, TopicPath};
@@ -15,7 +16,6 @@ use protocol::batch::RecordBatch;
 use serde::Deserialize;
 use server_broker::EndCopied;
 use server_core::error::{Error, ErrorKind};
-use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
 /// The query parameters of a copy request.
@@ -42,7 +42,7 @@ pub(super) struct CopyParams {
 /// retried. Offset gaps between batches are preserved. A batch that starts before the end of the
 /// partition and ends after it is rejected (412). Claim the topic first, so that no other client
 /// writes to it during the copy.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/topics/{topic}/partitions/{partition}/copy", tag = "records",
     params(
         TopicPath,
@@ -100,7 +100,7 @@ pub(super) struct CopyEnd {
 /// Ends the transactions that a copy has only in part.
 ///
 /// Requires feature level 4.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/topics/{topic}/partitions/{partition}/copy/end", tag = "copies",
     params(TopicPath, ("partition" = u32, Path, description = "The partition"), TimeParams),
     request_body = CopyEnd,

@@ -1,6 +1,7 @@
 //! `GET /v1/topics/{topic}/counts`: the number of records in each partition.
 
 use crate::codec::offset;
+use crate::derives::IntoParams;
 use crate::extract::{QueryParams, TopicPath};
 use crate::state::HttpState;
 use axum::Json;
@@ -12,7 +13,6 @@ use serde::Deserialize;
 use server_broker::FetchFrom;
 use server_core::error::{Error, ErrorKind};
 use std::collections::BTreeMap;
-use utoipa::IntoParams;
 
 /// The maximum number of partitions that one request counts concurrently.
 const COUNTS_IN_FLIGHT_MAX: usize = 64;
@@ -32,7 +32,7 @@ pub(super) struct CountParams {
 ///
 /// Transaction markers, aborted records and records that compaction has removed take offsets, but
 /// are not counted. Neither are the records at or after the first open transaction.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/topics/{topic}/counts", tag = "topics",
     params(TopicPath, CountParams),
     responses((status = 200, description = "The number of records in each partition", body = RecordCounts))

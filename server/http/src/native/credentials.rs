@@ -3,6 +3,7 @@
 
 use super::topic::TimeParams;
 use super::users::{check_roles, check_token_name};
+use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::extract::{NamedPathParams, QueryParams};
 use crate::state::HttpState;
@@ -15,7 +16,6 @@ use server_core::error::{Error, ErrorKind};
 use server_core::metadata::UserChange;
 use server_core::security::{Password, Token, TokenHash, UserName};
 use std::collections::{BTreeMap, BTreeSet};
-use utoipa::ToSchema;
 
 /// The credentials of all users.
 #[derive(Debug, Serialize, ToSchema)]
@@ -27,7 +27,7 @@ pub(super) struct Credentials {
 /// Exports the users with their password verifiers and token hashes.
 ///
 /// The response has no passwords, but it allows guessing them offline. The request is audited.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/credentials", tag = "copies",
     responses((status = 200, description = "The credentials", body = Credentials))
 )]
@@ -57,7 +57,7 @@ pub(super) async fn export(State(state): State<HttpState>) -> Result<Json<Creden
 
 /// Creates or replaces a user from exported credentials. Tokens that the request does not list are
 /// revoked, and expired ones are skipped.
-#[utoipa::path(
+#[openapi_macros::operation(
     put, path = "/v1/credentials/{user}", tag = "copies",
     params(("user" = String, Path, description = "The name of the user"), TimeParams),
     request_body = UserCredentials,

@@ -13,6 +13,7 @@ use crate::codec::offset;
 use crate::codec::record::native;
 use crate::codec::record::shape::{Binary, Page, V2Fetched};
 use crate::decoding::Decode;
+use crate::derives::IntoParams;
 use crate::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::records::{
     DecodedPage, Incarnation, PageBounds, PageDecoder, PageEnd, PartitionRecords,
@@ -38,7 +39,6 @@ use server_core::partition::PartitionRead;
 use std::hash::{DefaultHasher, Hasher};
 use std::io::Write;
 use std::time::Duration;
-use utoipa::IntoParams;
 use uuid::Uuid;
 
 const NEXT_OFFSET: HeaderName = HeaderName::from_static("next-offset");
@@ -189,7 +189,7 @@ impl FetchParams {
 /// (its position in `id:`, and the record's JSON in `data:`), a comment as a heartbeat while
 /// idle, and a final `event: error` or `event: end` if it terminates. To resume on any node, send
 /// the last received id in `Last-Event-ID`.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/topics/{topic}/partitions/{partition}/records", tag = "records",
     params(
         TopicPath,

@@ -9,6 +9,7 @@ use crate::codec::offset;
 use crate::codec::record::shape::{TopicPage, V2Fetched};
 use crate::codec::record::{JsonRecordFormat, native, v2};
 use crate::decoding::Decode;
+use crate::derives::IntoParams;
 use crate::extract::{QueryParams, TopicPath};
 use crate::records::{
     Decoded, DecodedPage, Incarnation, PageBounds, PageDecoder, PageEnd, write_separator,
@@ -27,7 +28,6 @@ use server_broker::{Fetch, FetchFrom, OffsetReset, PartitionReadResult, TopicFet
 use server_core::client_limits::ResponseBuffer;
 use server_core::error::{Error, ErrorKind};
 use server_core::partition::PartitionRead;
-use utoipa::IntoParams;
 use uuid::Uuid;
 
 const OFFERED: &[MediaType] = &[
@@ -102,7 +102,7 @@ pub(super) struct TopicParams {
 /// event id holds the position in every partition, and identifies the topic. To
 /// resume on any node, send the last received id in `Last-Event-ID`. Partitions added to the topic
 /// later are followed from their beginning, unless `offsets` selects specific partitions.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/topics/{topic}/records", tag = "records",
     params(
         TopicPath,

@@ -2,6 +2,7 @@
 //! limit.
 
 use crate::auth::RequestPrincipal;
+use crate::derives::{IntoParams, ToSchema};
 use crate::extract::QueryParams;
 use crate::records::check_selection_size;
 use crate::state::HttpState;
@@ -13,7 +14,6 @@ use serde::{Deserialize, Serialize};
 use server_core::error::Error;
 use server_core::security::ResourceKind;
 use std::collections::BTreeSet;
-use utoipa::{IntoParams, ToSchema};
 
 /// The maximum number of partitions in the field `held_back` of another response.
 const EMBEDDED_MAX: usize = 100;
@@ -127,7 +127,7 @@ async fn find_visible(
 ///
 /// The list has the topics that the caller may describe. It omits partitions whose leader does not
 /// respond within a second.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/held-back", tag = "transactions",
     params(HeldBackParams),
     responses((status = 200, description = "The partitions, each with its oldest open transaction", body = HeldPartitions))

@@ -2,6 +2,7 @@
 //! partition.
 
 use crate::auth::RequestPrincipal;
+use crate::derives::{IntoParams, ToSchema};
 use crate::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::state::HttpState;
 use axum::Json;
@@ -15,7 +16,6 @@ use server_broker::LoginPolicy;
 use server_core::error::Error;
 use server_core::security::{Operation, ResourceKind};
 use server_core::transaction::TransactionalId;
-use utoipa::{IntoParams, ToSchema};
 
 /// The maximum number of open transactions whose coordinators are asked concurrently.
 const CHECKS_IN_FLIGHT_MAX: usize = 16;
@@ -42,7 +42,7 @@ pub(super) struct HistoryWithTransactions {
 /// Describes all topics in one response.
 ///
 /// Each topic has its settings, the offsets of its partitions and, if it is a copy, its origin.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/inventory", tag = "copies",
     responses((status = 200, description = "The topics that the caller may describe", body = Inventory))
 )]
@@ -76,7 +76,7 @@ pub(super) async fn inventory(
 ///
 /// Within one topic id, an offset and its leader epoch identify a record. A reader that has stored
 /// both can tell whether the log still has the records that it has read. Requires feature level 2.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/topics/{topic}/partitions/{partition}/history", tag = "copies",
     params(
         TopicPath,

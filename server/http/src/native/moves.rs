@@ -1,6 +1,7 @@
 //! `GET`, `POST` and `DELETE /v1/moves`: reassignment of replicas between brokers.
 
 use super::topic::TimeParams;
+use crate::derives::{IntoParams, ToSchema};
 use crate::extract::QueryParams;
 use crate::extract::document::JsonBody;
 use crate::response::as_body_error;
@@ -15,7 +16,6 @@ use server_broker::{MoveRequest, PartitionMove};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::MoveCause;
 use std::collections::BTreeSet;
-use utoipa::{IntoParams, ToSchema};
 
 /// A reassignment request. It moves specific partitions, moves all replicas off some brokers, or
 /// changes a topic's replication factor.
@@ -102,7 +102,7 @@ pub(super) struct CancelMovesParams {
 }
 
 /// Lists the replica moves in progress, with the progress of each.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/moves", tag = "cluster",
     responses((status = 200, description = "The moves", body = Moves))
 )]
@@ -113,7 +113,7 @@ pub(super) async fn list(State(state): State<HttpState>) -> Json<Moves> {
 /// Lists the reasons why necessary moves cannot start.
 ///
 /// Covers repairs, the spread over racks and the relief of low disks. Queries every broker.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/moves/obstacles", tag = "cluster",
     responses((status = 200, description = "The obstacles", body = MoveObstacles))
 )]
@@ -126,7 +126,7 @@ pub(super) async fn obstacles(State(state): State<HttpState>) -> Json<MoveObstac
 /// Responds once the reassignment is recorded; `GET /v1/moves` reports its progress. During the
 /// move, a partition stays available for produce and fetch, and keeps at least as many replicas as
 /// it had. Repeating the request has no effect. A different target replaces the previous one.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/moves", tag = "cluster", params(TimeParams), request_body = MovesWanted,
     responses((status = 200, description = "The moves that were started, or would be in a dry run", body = Planned))
 )]
@@ -188,7 +188,7 @@ fn move_request(body: MovesWanted) -> Result<MoveRequest, Error> {
 /// Moves replicas to less loaded brokers.
 ///
 /// The cluster also does this automatically.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/cluster/balance", tag = "cluster", params(TimeParams), request_body = BalanceWanted,
     responses((status = 200, description = "The moves that were started, or would be in a dry run", body = Planned))
 )]
@@ -208,7 +208,7 @@ pub(super) async fn balance(
 }
 
 /// Cancels moves, leaving the replicas on their original brokers.
-#[utoipa::path(
+#[openapi_macros::operation(
     delete, path = "/v1/moves", tag = "cluster", params(CancelMovesParams),
     responses((status = 200, description = "The moves that were cancelled", body = Planned))
 )]

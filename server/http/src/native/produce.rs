@@ -19,6 +19,7 @@ use crate::auth::RequestPrincipal;
 use crate::codec::idempotence;
 use crate::codec::media::MediaType;
 use crate::codec::record::shape::{Binary, Offsets, Records, V2Records};
+use crate::derives::IntoParams;
 use crate::extract::body;
 use crate::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::records::{
@@ -38,7 +39,6 @@ use serde::Deserialize;
 use server_broker::{AppendOptions, AppendResult, RecordResult};
 use server_core::error::{Error, ErrorKind};
 use std::io::Write;
-use utoipa::IntoParams;
 use uuid::Uuid;
 
 /// The response header that marks the response to a repeated request.
@@ -100,7 +100,7 @@ pub(crate) struct ProduceParams {
 /// keys, and the same key with another body is rejected with 422. Records without a key go to a
 /// partition derived from the idempotency key. The request is limited to one batch per partition. A
 /// partition remembers an idempotency key until it has received 8192 newer ones.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/topics/{topic}/records", tag = "records",
     params(
         TopicPath,
@@ -152,7 +152,7 @@ pub(super) async fn to_topic(
 /// request is unknown, retry it until the outcome is known. `Idempotency-Key` gives the same
 /// guarantee for a single request. Both mechanisms require `acks=quorum` and are limited to one
 /// batch. Pre-built record batches may instead carry the producer in their batch headers.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/topics/{topic}/partitions/{partition}/records", tag = "records",
     params(
         TopicPath,

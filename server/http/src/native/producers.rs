@@ -1,6 +1,7 @@
 //! `POST /v1/producers`.
 
 use super::topic::TimeParams;
+use crate::derives::ToSchema;
 use crate::extract::QueryParams;
 use crate::state::HttpState;
 use axum::Json;
@@ -8,7 +9,6 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use serde::Serialize;
 use server_core::error::Error;
-use utoipa::ToSchema;
 
 /// An idempotent producer.
 #[derive(Debug, Serialize, ToSchema)]
@@ -25,7 +25,7 @@ pub(super) struct Producer {
 ///
 /// Use the id in the `Producer-Id` header, or in record batches that the client builds itself. A
 /// producer that identifies itself by name does not need an id.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/producers", tag = "records",
     params(TimeParams),
     responses((status = 201, description = "A new producer", body = Producer))

@@ -1,6 +1,7 @@
 //! `/v1/quotas`: per-second limits on clients, and limits on the connection rate of an address.
 
 use super::topic::TimeParams;
+use crate::derives::ToSchema;
 use crate::extract::QueryParams;
 use crate::extract::document::JsonBody;
 use crate::state::HttpState;
@@ -10,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
 use server_core::security::quota::{Quota, QuotaOwner};
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
 
 /// A quota and the entity that it applies to. An entity without limits of its own falls back to a
 /// more general quota.
@@ -42,7 +42,7 @@ pub(super) struct Quotas {
 }
 
 /// Lists the quotas.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/quotas", tag = "security",
     responses((status = 200, description = "The quotas", body = Quotas))
 )]
@@ -54,7 +54,7 @@ pub(super) async fn list(State(state): State<HttpState>) -> Json<Quotas> {
 }
 
 /// Sets the quota of an entity, or removes it if no limit is given.
-#[utoipa::path(
+#[openapi_macros::operation(
     put, path = "/v1/quotas", tag = "security",
     params(TimeParams),
     request_body = OwnedQuota,

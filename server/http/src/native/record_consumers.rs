@@ -2,6 +2,7 @@
 //! passed a record, and those that have not.
 
 use crate::auth::RequestPrincipal;
+use crate::derives::{IntoParams, ToSchema};
 use crate::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::records::Incarnation;
 use crate::state::HttpState;
@@ -13,7 +14,6 @@ use serde::{Deserialize, Serialize};
 use server_core::error::Error;
 use server_core::queue::RecordState;
 use server_core::security::ResourceKind;
-use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
 /// The maximum number of groups in a response, and that of queues.
@@ -87,7 +87,7 @@ pub(super) struct QueueAtRecord {
 /// Reports which groups and queues have passed a record.
 ///
 /// Requires feature level 7.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/topics/{topic}/partitions/{partition}/consumers", tag = "records",
     params(TopicPath, ("partition" = u32, Path, description = "The partition"), ConsumersParams),
     responses((status = 200, description = "The groups and queues", body = RecordConsumers))

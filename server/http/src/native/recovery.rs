@@ -1,6 +1,7 @@
 //! `POST /v1/cluster/recovery`: recovery of partitions that have permanently lost their quorum.
 
 use super::topic::TimeParams;
+use crate::derives::ToSchema;
 use crate::extract::QueryParams;
 use crate::extract::document::JsonBody;
 use crate::response::as_body_error;
@@ -11,7 +12,6 @@ use protocol::api::{RecoveryReport, RecoveryRequest, RecoveryView};
 use serde::{Deserialize, Serialize};
 use server_broker::StoredPartition;
 use server_core::error::{Error, ErrorKind};
-use utoipa::ToSchema;
 use uuid::Uuid;
 
 /// A recovery request, which lists the permanently lost brokers.
@@ -60,7 +60,7 @@ pub(super) struct RecoveryResponse {
 /// with 409 if any of them responds, or if the tier location has records whose offsets would be
 /// reused. Damaged and stopped replicas count towards no quorum. A group that cannot be recovered
 /// safely is left as it is, and listed in `blocked`.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/cluster/recovery", tag = "cluster", params(TimeParams), request_body = Losses,
     responses((status = 200, description = "The partitions that were recovered, or would be in a dry run. `stored` also lists the tiered partitions whose location has later records", body = RecoveryView))
 )]

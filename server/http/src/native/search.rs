@@ -11,6 +11,7 @@ use super::stream_retry::StreamRetry;
 use crate::auth::RequestPrincipal;
 use crate::codec::record::native;
 use crate::decoding::Decode;
+use crate::derives::IntoParams;
 use crate::extract::{QueryParams, TopicPath};
 use crate::records::{DecodedPage, PageBounds, PageDecoder};
 use crate::state::{HttpState, ResponseBudget};
@@ -28,7 +29,6 @@ use server_core::client_limits::{Budget, ConcurrencyPermit, ResponseBuffer};
 use server_core::error::{Error, ErrorKind};
 use std::convert::Infallible;
 use std::io::Write;
-use utoipa::IntoParams;
 
 /// The default number of matches after which a search ends.
 const DEFAULT_MATCHES: u64 = 500;
@@ -125,7 +125,7 @@ struct SearchStream {
 /// "left_records", "offsets"}`. The last line also has an `end` field, and `held_back` lists the
 /// partitions in which an open transaction kept records from the search. Records appended during
 /// the search are not scanned.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/topics/{topic}/search", tag = "records",
     params(
         TopicPath,

@@ -1,6 +1,7 @@
 //! `HEAD /v1/topics/{topic}/partitions/{partition}`: a partition's start and end offsets, in
 //! response headers.
 
+use crate::derives::IntoParams;
 use crate::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::records::Incarnation;
 use crate::state::HttpState;
@@ -12,7 +13,6 @@ use protocol::api::Isolation;
 use serde::Deserialize;
 use server_broker::Freshness;
 use server_core::error::{Error, ErrorKind};
-use utoipa::IntoParams;
 
 /// The query parameters of a request for a partition's offsets.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -34,7 +34,7 @@ pub(super) struct TailParams {
 /// `If-Match` in a produce request to append only if no other record has been appended since. Here,
 /// the records of open and aborted transactions count, and so does the marker that ends a
 /// transaction.
-#[utoipa::path(
+#[openapi_macros::operation(
     head, path = "/v1/topics/{topic}/partitions/{partition}", tag = "records",
     params(
         TopicPath,

@@ -2,6 +2,7 @@
 
 use crate::auth::RequestPrincipal;
 use crate::connection::attributes::ConnectionInfo;
+use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::state::HttpState;
 use crate::tickets::{self, LIFETIME_MAX, PARAMETER, Source, Target};
@@ -15,7 +16,6 @@ use server_core::error::{Error, ErrorKind};
 use server_core::security::Operation::Read;
 use std::sync::Arc;
 use std::time::Duration;
-use utoipa::ToSchema;
 
 /// The read for which a ticket is requested.
 #[derive(Deserialize, ToSchema)]
@@ -45,7 +45,7 @@ pub(super) struct StreamTicket {
 /// Any node accepts the ticket in place of the caller's credentials, for a GET with the same path
 /// and parameters. Only `last_event_id` may differ. The ticket and its streams end when those
 /// credentials or their permission do.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/tickets", tag = "security", request_body = TicketRequest,
     responses((status = 200, description = "The ticket", body = StreamTicket))
 )]

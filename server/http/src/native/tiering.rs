@@ -3,6 +3,7 @@
 
 use super::topic::TimeParams;
 use crate::auth::RequestPrincipal;
+use crate::derives::{IntoParams, ToSchema};
 use crate::extract::document::JsonBody;
 use crate::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::state::HttpState;
@@ -13,7 +14,6 @@ use serde::{Deserialize, Serialize};
 use server_broker::{DiscardedOffsets, PartitionTierStatus};
 use server_core::error::Error;
 use server_core::security::{Operation, ResourceKind};
-use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
 /// The topic to look at.
@@ -104,7 +104,7 @@ pub(super) struct Discarded {
 ///
 /// Queries every broker, and lists the partitions of the topics that the caller may describe.
 /// Without Describe on the cluster, only the leaders of those partitions are listed.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/tiering", tag = "cluster", params(TieringParams),
     responses((status = 200, description = "The tiered partitions, by leader", body = TieringView))
 )]
@@ -150,7 +150,7 @@ pub(super) async fn status(
 ///
 /// Discards the damaged log entries, or the whole block, object or gap of the tier, at the offset.
 /// This cannot be undone. Fails with 409 if the offset is readable.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/topics/{topic}/partitions/{partition}/discard", tag = "records",
     params(
         TopicPath,
@@ -182,7 +182,7 @@ pub(super) async fn discard(
 ///
 /// A cluster that was restored from snapshots of its disks, or whose metadata was recovered,
 /// uploads and deletes nothing until then. Fails with 409 while another cluster uses the location.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/cluster/tier-takeover", tag = "cluster", request_body = TierTakeover,
     responses((status = 200, description = "The cluster owns the location", body = TierTakenOver))
 )]

@@ -2,6 +2,7 @@
 
 use crate::auth::RequestPrincipal;
 use crate::codec::strict_json::SettingText;
+use crate::derives::{IntoParams, ToSchema};
 use crate::extract::document::JsonBody;
 use crate::extract::{QueryParams, TopicPath};
 use crate::response::as_body_error;
@@ -15,7 +16,6 @@ use server_broker::{Created, MoveRequest, NewTopic};
 use server_core::error::Error;
 use server_core::security::Operation;
 use std::collections::BTreeMap;
-use utoipa::{IntoParams, ToSchema};
 
 /// A request to create a topic.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -64,7 +64,7 @@ pub(crate) struct TimeParams {
 /// Describes a topic.
 ///
 /// `config` is empty unless the caller has `DescribeConfigs` on the topic.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/topics/{topic}", tag = "topics",
     params(TopicPath),
     responses((status = 200, description = "The topic", body = TopicView))
@@ -81,7 +81,7 @@ pub(super) async fn describe(
 ///
 /// The request is idempotent: it returns 200 if the topic already exists with exactly these
 /// settings.
-#[utoipa::path(
+#[openapi_macros::operation(
     put, path = "/v1/topics/{topic}", tag = "topics",
     params(TopicPath, TimeParams),
     request_body = TopicToMake,
@@ -113,7 +113,7 @@ pub(super) async fn create(
 ///
 /// Settings that may remove scheduled jobs are refused with 409. `PATCH /v1/topics/{topic}/config`
 /// applies them, and reports the loss.
-#[utoipa::path(
+#[openapi_macros::operation(
     patch, path = "/v1/topics/{topic}", tag = "topics",
     params(TopicPath, TimeParams),
     request_body = TopicChange,
@@ -161,7 +161,7 @@ pub(super) fn settings_as_strings(
 }
 
 /// Deletes a topic and all its records.
-#[utoipa::path(
+#[openapi_macros::operation(
     delete, path = "/v1/topics/{topic}", tag = "topics",
     params(TopicPath, TimeParams),
     responses((status = 204, description = "The topic was deleted"))

@@ -3,6 +3,7 @@
 
 use super::cluster::HealthParams;
 use crate::auth::RequestPrincipal;
+use crate::derives::ToSchema;
 use crate::extract::QueryParams;
 use crate::state::HttpState;
 use axum::Json;
@@ -13,7 +14,6 @@ use protocol::api::RaftGroupName;
 use serde::Serialize;
 use server_core::security::ResourceKind;
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
 
 /// The topics that have unhealthy partitions.
 #[derive(Debug, Serialize, ToSchema)]
@@ -55,7 +55,7 @@ struct BlockedByTransaction {
 ///
 /// Queries every broker. Unlike the cluster's health report, it requires no permission on the
 /// cluster.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/cluster/health/topics", tag = "cluster", params(HealthParams),
     responses((status = 200, description = "The unhealthy topics that the caller may describe", body = UnhealthyTopics))
 )]

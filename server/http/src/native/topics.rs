@@ -1,6 +1,7 @@
 //! `GET /v1/topics`.
 
 use crate::auth::RequestPrincipal;
+use crate::derives::ToSchema;
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
@@ -8,7 +9,6 @@ use protocol::api::TopicSummary;
 use serde::Serialize;
 use server_core::error::Error;
 use server_core::security::ResourceKind;
-use utoipa::ToSchema;
 
 /// All topics of the cluster.
 #[derive(Serialize, ToSchema)]
@@ -18,7 +18,7 @@ pub(super) struct Topics {
 }
 
 /// Lists the topics.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/topics", tag = "topics",
     responses((status = 200, description = "All topics", body = Topics))
 )]

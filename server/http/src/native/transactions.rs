@@ -2,6 +2,7 @@
 //! state of transactional ids.
 
 use crate::auth::RequestPrincipal;
+use crate::derives::IntoParams;
 use crate::extract::{NamedPathParams, QueryParams};
 use crate::state::HttpState;
 use axum::Json;
@@ -12,7 +13,6 @@ use server_broker::{LISTED_TRANSACTIONS_MAX, TransactionFilter};
 use server_core::error::{Error, ErrorKind};
 use server_core::security::ResourceKind;
 use server_core::transaction::TransactionalId;
-use utoipa::IntoParams;
 
 /// The query parameters of a list of transactional ids. An id is listed if it meets all given
 /// conditions.
@@ -37,7 +37,7 @@ pub(super) struct TransactionListParams {
 }
 
 /// Lists the transactional ids that the caller may describe.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/transactions", tag = "transactions",
     params(TransactionListParams),
     responses((status = 200, description = "One page of ids", body = TransactionPage))
@@ -85,7 +85,7 @@ pub(super) async fn list(
 }
 
 /// Describes a transactional id and its active transaction.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/transactions/{id}", tag = "transactions",
     params(("id" = String, Path, description = "The transactional id")),
     responses((status = 200, description = "The id and its latest transaction", body = TransactionView))
@@ -103,7 +103,7 @@ pub(super) async fn describe(
 /// Aborts the open transaction of a transactional id.
 ///
 /// Its producer can no longer commit it. Fails with 409 if no transaction is open.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/transactions/{id}/abort", tag = "transactions",
     params(("id" = String, Path, description = "The transactional id")),
     responses((status = 200, description = "The transaction is aborted", body = TransactionView))

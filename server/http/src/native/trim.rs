@@ -1,6 +1,7 @@
 //! `POST /v1/topics/{topic}/partitions/{partition}/trim`.
 
 use super::topic::TimeParams;
+use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::records::Incarnation;
@@ -12,7 +13,6 @@ use protocol::api::JobsAtRisk;
 use serde::{Deserialize, Serialize};
 use server_broker::LogEnds;
 use server_core::error::Error;
-use utoipa::ToSchema;
 use uuid::Uuid;
 
 /// A request to trim a partition.
@@ -53,7 +53,7 @@ impl Ends {
 }
 
 /// Advances a partition's log start offset, which makes earlier records unreadable.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/topics/{topic}/partitions/{partition}/trim", tag = "records",
     params(
         TopicPath,

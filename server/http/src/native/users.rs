@@ -1,6 +1,7 @@
 //! `/v1/users` and `/v1/acls`: management of users, tokens and ACLs.
 
 use super::topic::TimeParams;
+use crate::derives::{IntoParams, ToSchema};
 use crate::extract::document::JsonBody;
 use crate::extract::{NamedPathParams, QueryParams};
 use crate::state::HttpState;
@@ -17,7 +18,6 @@ use server_core::security::rule::CLUSTER;
 use server_core::security::{Mechanism, Operation, Password, ResourceKind, Rule, Token, UserName};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
-use utoipa::{IntoParams, ToSchema};
 
 /// The users of the cluster.
 #[derive(Debug, Serialize, ToSchema)]
@@ -134,7 +134,7 @@ pub(super) fn check_token_name(name: &str) -> Result<(), Error> {
 }
 
 /// Lists the users. Passwords are never returned.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/users", tag = "security",
     responses((status = 200, description = "The users", body = Users))
 )]
@@ -159,7 +159,7 @@ pub(super) async fn list(State(state): State<HttpState>) -> Json<Users> {
 }
 
 /// Creates a user, or updates a user's password, roles or administrator status.
-#[utoipa::path(
+#[openapi_macros::operation(
     put, path = "/v1/users/{user}", tag = "security",
     params(("user" = String, Path, description = "The user name"), TimeParams),
     request_body = UserWanted,
@@ -201,7 +201,7 @@ pub(super) async fn set(
 }
 
 /// Creates a token for a user: a named credential for an application, with an optional expiry.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/users/{user}/tokens", tag = "security",
     params(("user" = String, Path, description = "The user name"), TimeParams),
     request_body = TokenWanted,
@@ -225,7 +225,7 @@ pub(super) async fn make_token(
 }
 
 /// Revokes a user's token, and ends the requests and streams that use it.
-#[utoipa::path(
+#[openapi_macros::operation(
     delete, path = "/v1/users/{user}/tokens/{token}", tag = "security",
     params(
         ("user" = String, Path, description = "The user name"),
@@ -252,7 +252,7 @@ fn token_view(token: &Token) -> TokenView {
 
 /// Deletes a user with its tokens, ACLs and quotas, and revokes its certificates. The last
 /// administrator cannot be deleted.
-#[utoipa::path(
+#[openapi_macros::operation(
     delete, path = "/v1/users/{user}", tag = "security",
     params(("user" = String, Path, description = "The user name"), TimeParams),
     responses((status = 204, description = "The user was deleted"))
@@ -268,7 +268,7 @@ pub(super) async fn remove(
 }
 
 /// Lists the ACLs.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/acls", tag = "security",
     responses((status = 200, description = "All ACLs", body = Rules))
 )]
@@ -277,7 +277,7 @@ pub(super) async fn rules(State(state): State<HttpState>) -> Json<Rules> {
 }
 
 /// Adds and removes ACLs atomically.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/acls", tag = "security",
     params(TimeParams),
     request_body = RulesWanted,
@@ -295,7 +295,7 @@ pub(super) async fn change_rules(
 }
 
 /// Checks whether a user may perform an operation, and returns the ACLs that decide it.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/acls/check", tag = "security",
     params(CheckParams),
     responses((status = 200, description = "The decision", body = Checked))

@@ -19,7 +19,7 @@ const SCENARIO_NAMES_MAX: usize = 1000;
 /// The named brokers and racks fail together, in addition to the brokers that are down now. Without
 /// parameters, there is one scenario for each broker and each rack. Queries every broker, and
 /// changes nothing.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/cluster/what-if", tag = "cluster",
     params(
         ("broker" = Option<Vec<u64>>, Query, description = "The id of a broker that fails. May be repeated."),

@@ -8,6 +8,7 @@ use crate::auth::RequestPrincipal;
 use crate::codec::media::MediaType;
 use crate::codec::record::{JsonRecordFormat, native_with_topic, v2_decoded};
 use crate::decoding::Decode;
+use crate::derives::ToSchema;
 use crate::state::HttpState;
 use axum::http::{HeaderMap, HeaderValue, Uri, header};
 use bytes::BufMut;
@@ -16,7 +17,6 @@ use serde::Serialize;
 use server_broker::{Delivered, Poll, Polled, PolledPartition, ReadSource};
 use server_core::client_limits::{Budget, ResponseBuffer};
 use server_core::error::Error;
-use utoipa::ToSchema;
 use uuid::Uuid;
 
 /// The format and limits of one poll response.

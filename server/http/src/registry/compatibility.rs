@@ -2,11 +2,11 @@
 
 use super::documents::NewSchema;
 use super::request::{RegistryRequest, Reply};
+use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use serde::Serialize;
 use server_core::error::Error;
 use server_core::registry::{Candidate, Change, Registration, VersionSelector};
-use utoipa::ToSchema;
 
 /// The result of a compatibility check.
 #[derive(Serialize, ToSchema)]
@@ -19,7 +19,7 @@ struct CompatibilityVerdict {
 }
 
 /// Checks a schema against the versions that a registration would compare it with.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/compatibility/subjects/{subject}/versions", tag = "schemas",
     params(
         ("subject" = String, Path, description = "The subject"),
@@ -38,7 +38,7 @@ pub(super) async fn with_subject(
 }
 
 /// Checks a schema against one version, in the directions of the subject's level.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/compatibility/subjects/{subject}/versions/{version}", tag = "schemas",
     params(
         ("subject" = String, Path, description = "The subject"),

@@ -1,6 +1,7 @@
 //! The JSON bodies of the registry's requests and responses.
 
 use super::request::{RegistryRequest, Reply};
+use crate::derives::{IntoParams, ToSchema};
 use schema::SchemaId;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -11,7 +12,6 @@ use server_core::registry::{
 use server_core::security::Operation;
 use std::borrow::Cow;
 use std::sync::Arc;
-use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
 /// The part of a list to return. This type only describes the parameters.

@@ -19,9 +19,7 @@ mod schemas;
 mod settings;
 mod subjects;
 
-use super::boxed::routes;
-use super::state::HttpState;
-use utoipa_axum::router::OpenApiRouter;
+use crate::routes::{Routes, routes};
 
 /// The routes whose next segment is a subject.
 const SUBJECT_ROUTES: [&str; 4] = ["/subjects/", "/config/", "/mode/", "/compatibility/subjects/"];
@@ -38,34 +36,34 @@ pub(super) fn normalize_path(path: &str) -> Option<String> {
 }
 
 /// Returns all routes of the schema registry.
-pub(super) fn routes() -> OpenApiRouter<HttpState> {
-    OpenApiRouter::new()
-        .routes(routes!(subjects::list))
-        .routes(routes!(subjects::find, subjects::delete))
-        .routes(routes!(subjects::versions, subjects::register))
-        .routes(routes!(subjects::version, subjects::delete_version))
-        .routes(routes!(subjects::text))
-        .routes(routes!(subjects::referrers))
-        .routes(routes!(schemas::list))
-        .routes(routes!(schemas::types))
-        .routes(routes!(schemas::contexts))
-        .routes(routes!(schemas::by_id))
-        .routes(routes!(schemas::by_guid))
-        .routes(routes!(schemas::text))
-        .routes(routes!(schemas::subjects))
-        .routes(routes!(schemas::versions))
-        .routes(routes!(compatibility::with_subject))
-        .routes(routes!(compatibility::with_version))
-        .routes(routes!(
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .merge(routes!(subjects::list))
+        .merge(routes!(subjects::find, subjects::delete))
+        .merge(routes!(subjects::versions, subjects::register))
+        .merge(routes!(subjects::version, subjects::delete_version))
+        .merge(routes!(subjects::text))
+        .merge(routes!(subjects::referrers))
+        .merge(routes!(schemas::list))
+        .merge(routes!(schemas::types))
+        .merge(routes!(schemas::contexts))
+        .merge(routes!(schemas::by_id))
+        .merge(routes!(schemas::by_guid))
+        .merge(routes!(schemas::text))
+        .merge(routes!(schemas::subjects))
+        .merge(routes!(schemas::versions))
+        .merge(routes!(compatibility::with_subject))
+        .merge(routes!(compatibility::with_version))
+        .merge(routes!(
             settings::global_config,
             settings::set_global_config,
             settings::reset_global_config
         ))
-        .routes(routes!(settings::config, settings::set_config, settings::reset_config))
-        .routes(routes!(
+        .merge(routes!(settings::config, settings::set_config, settings::reset_config))
+        .merge(routes!(
             settings::global_mode,
             settings::set_global_mode,
             settings::reset_global_mode
         ))
-        .routes(routes!(settings::mode, settings::set_mode, settings::reset_mode))
+        .merge(routes!(settings::mode, settings::set_mode, settings::reset_mode))
 }

@@ -2,12 +2,12 @@
 
 use super::documents::{Detail, ListParams, RegisteredSchema, respond_version};
 use super::request::{RegistryRequest, Reply};
+use crate::derives::ToSchema;
 use schema::SchemaId;
 use serde::Serialize;
 use server_core::registry::{Catalog, RegistryError, SchemaType, Version};
 use std::collections::BTreeSet;
 use std::str::FromStr;
-use utoipa::ToSchema;
 
 /// A version that uses a schema.
 #[derive(Serialize, ToSchema)]
@@ -19,7 +19,7 @@ struct SubjectVersion<'a> {
 }
 
 /// Lists the versions of all subjects that the caller may read.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/schemas", tag = "schemas",
     params(
         ("subjectPrefix" = Option<String>, Query, description = "The start of the subjects to list"),
@@ -46,7 +46,7 @@ pub(super) async fn list(request: RegistryRequest) -> Reply {
 }
 
 /// Lists the schema formats.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/schemas/types", tag = "schemas",
     responses((status = 200, description = "The formats", body = Vec<String>))
 )]
@@ -55,7 +55,7 @@ pub(super) async fn types(request: RegistryRequest) -> Reply {
 }
 
 /// Lists the schema contexts. There is only the default one.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/contexts", tag = "schemas",
     responses((status = 200, description = "The contexts", body = Vec<String>))
 )]
@@ -64,7 +64,7 @@ pub(super) async fn contexts(request: RegistryRequest) -> Reply {
 }
 
 /// Returns the schema with an id. A node serves the ids that it knows even without a quorum.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/schemas/ids/{id}", tag = "schemas",
     params(
         ("id" = i32, Path, description = "The id of the schema"),
@@ -78,7 +78,7 @@ pub(super) async fn by_id(request: RegistryRequest) -> Reply {
 }
 
 /// Returns a version that has the schema with a GUID.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/schemas/guids/{guid}", tag = "schemas",
     params(
         ("guid" = String, Path, description = "The GUID of the schema"),
@@ -92,7 +92,7 @@ pub(super) async fn by_guid(request: RegistryRequest) -> Reply {
 }
 
 /// Returns only the text of the schema with an id.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/schemas/ids/{id}/schema", tag = "schemas",
     params(
         ("id" = i32, Path, description = "The id of the schema"),
@@ -122,7 +122,7 @@ async fn read_schema(request: RegistryRequest, id: SchemaId, detail: Detail) -> 
 }
 
 /// Lists the subjects that use a schema.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/schemas/ids/{id}/subjects", tag = "schemas",
     params(
         ("id" = i32, Path, description = "The id of the schema"),
@@ -137,7 +137,7 @@ pub(super) async fn subjects(request: RegistryRequest) -> Reply {
 }
 
 /// Lists the versions that use a schema.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/schemas/ids/{id}/versions", tag = "schemas",
     params(
         ("id" = i32, Path, description = "The id of the schema"),

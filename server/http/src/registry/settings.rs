@@ -4,12 +4,12 @@ use super::documents::{
     ChangedRegistryConfig, RegistryConfig, RegistryMode, has_content, respond_outcome,
 };
 use super::request::{RegistryRequest, Reply};
+use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use serde::Deserialize;
 use serde_json::Value;
 use server_core::registry::{Change, Config, Level, Mode, RegistryErrorCode};
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
 
 /// The settings of Confluent's registry that change verdicts or stored schemas, so they must not be
 /// ignored.
@@ -52,7 +52,7 @@ fn scope(request: &RegistryRequest) -> Option<String> {
 }
 
 /// Returns the default compatibility level.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/config", tag = "schemas",
     responses((status = 200, description = "The settings", body = RegistryConfig))
 )]
@@ -61,7 +61,7 @@ pub(super) async fn global_config(request: RegistryRequest) -> Reply {
 }
 
 /// Returns the compatibility level of a subject.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/config/{subject}", tag = "schemas",
     params(
         ("subject" = String, Path, description = "The subject"),
@@ -80,7 +80,7 @@ pub(super) async fn config(request: RegistryRequest) -> Reply {
 }
 
 /// Sets the default compatibility level.
-#[utoipa::path(
+#[openapi_macros::operation(
     put, path = "/config", tag = "schemas",
     request_body = NewRegistryConfig,
     responses((status = 200, description = "The changed settings", body = ChangedRegistryConfig))
@@ -93,7 +93,7 @@ pub(super) async fn set_global_config(
 }
 
 /// Sets the compatibility level of a subject, which need not exist yet.
-#[utoipa::path(
+#[openapi_macros::operation(
     put, path = "/config/{subject}", tag = "schemas",
     params(("subject" = String, Path, description = "The subject")),
     request_body = NewRegistryConfig,
@@ -121,7 +121,7 @@ pub(super) async fn set_config(
 }
 
 /// Resets the default compatibility level to `BACKWARD`.
-#[utoipa::path(
+#[openapi_macros::operation(
     delete, path = "/config", tag = "schemas",
     responses((status = 200, description = "The previous settings", body = RegistryConfig))
 )]
@@ -130,7 +130,7 @@ pub(super) async fn reset_global_config(request: RegistryRequest) -> Reply {
 }
 
 /// Makes a subject follow the default compatibility level.
-#[utoipa::path(
+#[openapi_macros::operation(
     delete, path = "/config/{subject}", tag = "schemas",
     params(("subject" = String, Path, description = "The subject")),
     responses((status = 200, description = "The previous settings", body = RegistryConfig))
@@ -143,7 +143,7 @@ pub(super) async fn reset_config(request: RegistryRequest) -> Reply {
 }
 
 /// Returns the mode of the registry.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/mode", tag = "schemas",
     responses((status = 200, description = "The mode", body = RegistryMode))
 )]
@@ -152,7 +152,7 @@ pub(super) async fn global_mode(request: RegistryRequest) -> Reply {
 }
 
 /// Returns the mode of a subject.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/mode/{subject}", tag = "schemas",
     params(
         ("subject" = String, Path, description = "The subject"),
@@ -171,7 +171,7 @@ pub(super) async fn mode(request: RegistryRequest) -> Reply {
 }
 
 /// Sets the mode of the registry.
-#[utoipa::path(
+#[openapi_macros::operation(
     put, path = "/mode", tag = "schemas",
     params(("force" = Option<bool>, Query, description = "Whether an import may add to existing subjects")),
     request_body = NewRegistryMode,
@@ -185,7 +185,7 @@ pub(super) async fn set_global_mode(
 }
 
 /// Sets the mode of a subject, which need not exist yet.
-#[utoipa::path(
+#[openapi_macros::operation(
     put, path = "/mode/{subject}", tag = "schemas",
     params(
         ("subject" = String, Path, description = "The subject"),
@@ -207,7 +207,7 @@ pub(super) async fn set_mode(
 }
 
 /// Resets the mode of the registry to `READWRITE`.
-#[utoipa::path(
+#[openapi_macros::operation(
     delete, path = "/mode", tag = "schemas",
     responses((status = 200, description = "The previous mode", body = RegistryMode))
 )]
@@ -216,7 +216,7 @@ pub(super) async fn reset_global_mode(request: RegistryRequest) -> Reply {
 }
 
 /// Makes a subject follow the mode of the registry.
-#[utoipa::path(
+#[openapi_macros::operation(
     delete, path = "/mode/{subject}", tag = "schemas",
     params(("subject" = String, Path, description = "The subject")),
     responses((status = 200, description = "The previous mode", body = RegistryMode))

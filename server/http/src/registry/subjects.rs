@@ -12,7 +12,7 @@ use server_core::security::Operation;
 use std::collections::BTreeSet;
 
 /// Lists the subjects that the caller may read.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/subjects", tag = "schemas",
     params(
         ("subjectPrefix" = Option<String>, Query, description = "The start of the subjects to list"),
@@ -37,7 +37,7 @@ pub(super) async fn list(request: RegistryRequest) -> Reply {
 }
 
 /// Lists the version numbers of a subject.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/subjects/{subject}/versions", tag = "schemas",
     params(
         ("subject" = String, Path, description = "The subject"),
@@ -62,7 +62,7 @@ pub(super) async fn versions(request: RegistryRequest) -> Reply {
 ///
 /// An incompatible schema is refused with 409. The message names the version, the field and the
 /// rule.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/subjects/{subject}/versions", tag = "schemas",
     params(
         ("subject" = String, Path, description = "The subject"),
@@ -95,7 +95,7 @@ pub(super) async fn register(
 }
 
 /// Finds the version of a subject that has a schema, or that describes the same data.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/subjects/{subject}", tag = "schemas",
     params(
         ("subject" = String, Path, description = "The subject"),
@@ -123,7 +123,7 @@ pub(super) async fn find(request: RegistryRequest, JsonBody(body): JsonBody<NewS
 }
 
 /// Returns a version of a subject.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/subjects/{subject}/versions/{version}", tag = "schemas",
     params(
         ("subject" = String, Path, description = "The subject"),
@@ -138,7 +138,7 @@ pub(super) async fn version(request: RegistryRequest) -> Reply {
 }
 
 /// Returns only the text of a version.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/subjects/{subject}/versions/{version}/schema", tag = "schemas",
     params(
         ("subject" = String, Path, description = "The subject"),
@@ -162,7 +162,7 @@ async fn read_version(request: RegistryRequest, detail: Detail) -> Reply {
 }
 
 /// Lists the ids of the schemas that reference a version.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/subjects/{subject}/versions/{version}/referencedby", tag = "schemas",
     params(
         ("subject" = String, Path, description = "The subject"),
@@ -189,7 +189,7 @@ pub(super) async fn referrers(request: RegistryRequest) -> Reply {
 }
 
 /// Soft-deletes all versions of a subject, or removes them after that.
-#[utoipa::path(
+#[openapi_macros::operation(
     delete, path = "/subjects/{subject}", tag = "schemas",
     params(
         ("subject" = String, Path, description = "The subject"),
@@ -204,7 +204,7 @@ pub(super) async fn delete(request: RegistryRequest) -> Reply {
 }
 
 /// Soft-deletes a version, or removes it after that.
-#[utoipa::path(
+#[openapi_macros::operation(
     delete, path = "/subjects/{subject}/versions/{version}", tag = "schemas",
     params(
         ("subject" = String, Path, description = "The subject"),

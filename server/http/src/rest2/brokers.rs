@@ -1,13 +1,13 @@
 //! `GET /brokers`.
 
 use super::respond;
+use crate::derives::ToSchema;
 use crate::state::HttpState;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use serde::Serialize;
 use server_core::error::Error;
-use utoipa::ToSchema;
 
 /// The brokers' ids.
 #[derive(Serialize, ToSchema)]
@@ -17,7 +17,7 @@ pub(super) struct Brokers {
 }
 
 /// Lists the brokers.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/brokers", tag = "v2",
     responses((status = 200, description = "The broker ids", content(
         (Brokers = "application/vnd.kafka.v2+json"), (Brokers = "application/json"),

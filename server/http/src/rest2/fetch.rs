@@ -5,6 +5,7 @@ use super::fetch_limits;
 use crate::codec::media::MediaType;
 use crate::codec::offset;
 use crate::codec::record::shape::V2Fetched;
+use crate::derives::IntoParams;
 use crate::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::records::{PageBounds, PartitionRecords, fetch_until_shutdown, v2_page};
 use crate::response::with_content_type;
@@ -17,7 +18,6 @@ use serde::Deserialize;
 use server_broker::{Fetch, FetchFrom, Freshness, ReadSource};
 use server_core::client_limits::ResponseBuffer;
 use server_core::error::Error;
-use utoipa::IntoParams;
 
 /// The available types. Base64 is the default, as in the Confluent REST Proxy. `application/json`
 /// selects the v2 JSON format.
@@ -39,7 +39,7 @@ pub(super) struct FetchParams {
 }
 
 /// Reads records from a partition.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/topics/{topic}/partitions/{partition}/records", tag = "v2",
     params(
         TopicPath,

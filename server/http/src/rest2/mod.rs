@@ -13,27 +13,25 @@ mod root;
 mod schema_formats;
 mod topics;
 
-use super::boxed::routes;
 use super::codec::media::MediaType;
 use super::response::with_content_type;
-use super::state::HttpState;
+use crate::routes::{Routes, routes};
 use axum::http::HeaderMap;
 use axum::response::Response;
 use serde::Serialize;
 use server_core::error::Error;
-use utoipa_axum::router::OpenApiRouter;
 
 /// Returns all REST Proxy v2 routes.
-pub(super) fn routes() -> OpenApiRouter<HttpState> {
-    OpenApiRouter::new()
-        .routes(routes!(root::get, root::post))
-        .routes(routes!(brokers::brokers))
-        .routes(routes!(topics::list))
-        .routes(routes!(topics::describe, produce::to_topic))
-        .routes(routes!(partitions::list))
-        .routes(routes!(partitions::describe, produce::to_partition))
-        .routes(routes!(partitions::offsets))
-        .routes(routes!(fetch::fetch))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .merge(routes!(root::get, root::post))
+        .merge(routes!(brokers::brokers))
+        .merge(routes!(topics::list))
+        .merge(routes!(topics::describe, produce::to_topic))
+        .merge(routes!(partitions::list))
+        .merge(routes!(partitions::describe, produce::to_partition))
+        .merge(routes!(partitions::offsets))
+        .merge(routes!(fetch::fetch))
         .merge(consumers::routes())
 }
 

@@ -1,6 +1,7 @@
 //! `GET /topics/{topic}/partitions`, `…/{partition}` and `…/{partition}/offsets`.
 
 use super::respond;
+use crate::derives::ToSchema;
 use crate::extract::{PartitionPath, TopicPath};
 use crate::state::HttpState;
 use axum::extract::State;
@@ -10,7 +11,6 @@ use protocol::api::PartitionView;
 use serde::Serialize;
 use server_broker::Freshness;
 use server_core::error::{Error, ErrorKind};
-use utoipa::ToSchema;
 
 /// A partition as the REST Proxy describes it.
 #[derive(Serialize, ToSchema)]
@@ -55,7 +55,7 @@ impl From<PartitionView> for Partition {
 }
 
 /// Lists the partitions of a topic.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/topics/{topic}/partitions", tag = "v2",
     params(TopicPath),
     responses((status = 200, description = "The topic's partitions", content(
@@ -73,7 +73,7 @@ pub(super) async fn list(
 }
 
 /// Describes a partition.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/topics/{topic}/partitions/{partition}", tag = "v2",
     params(
         TopicPath,
@@ -98,7 +98,7 @@ pub(super) async fn describe(
 }
 
 /// Returns the start and end offsets of a partition.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/topics/{topic}/partitions/{partition}/offsets", tag = "v2",
     params(
         TopicPath,

@@ -47,7 +47,7 @@ struct RecordOutcome<'a> {
 }
 
 /// Appends records to a topic.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/topics/{topic}", tag = "v2",
     params(TopicPath),
     request_body(description = "Records", content(
@@ -72,7 +72,7 @@ pub(super) async fn to_topic(
 }
 
 /// Appends records to a partition.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/topics/{topic}/partitions/{partition}", tag = "v2",
     params(
         TopicPath,

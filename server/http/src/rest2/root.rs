@@ -2,6 +2,7 @@
 
 use super::respond;
 use crate::codec::media::{REGISTRY_JSON, accepts_explicitly};
+use crate::derives::ToSchema;
 use crate::response::with_content_type;
 use crate::state::HttpState;
 use axum::extract::State;
@@ -9,7 +10,6 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use serde::Serialize;
 use server_core::error::Error;
-use utoipa::ToSchema;
 
 /// An empty object.
 #[derive(Serialize, ToSchema)]
@@ -17,7 +17,7 @@ pub(super) struct Nothing {}
 
 /// Returns an empty object as a connectivity check, or the console if the client accepts
 /// `text/html`.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/", tag = "v2",
     responses((status = 200, description = "The server is reachable", content(
         (Nothing = "application/vnd.kafka.v2+json"), (Nothing = "application/json"),
@@ -35,7 +35,7 @@ pub(super) async fn get(
 }
 
 /// Returns an empty object as a connectivity check.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/", tag = "v2",
     responses((status = 200, description = "The server is reachable", content(
         (Nothing = "application/vnd.kafka.v2+json"), (Nothing = "application/json"),

@@ -3,6 +3,7 @@
 use super::partitions::Partition;
 use super::respond;
 use crate::auth::RequestPrincipal;
+use crate::derives::ToSchema;
 use crate::extract::TopicPath;
 use crate::state::HttpState;
 use axum::extract::State;
@@ -12,7 +13,6 @@ use serde::Serialize;
 use server_core::error::Error;
 use server_core::security::ResourceKind;
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
 
 /// A topic as the REST Proxy describes it.
 #[derive(Serialize, ToSchema)]
@@ -24,7 +24,7 @@ pub(super) struct Topic {
 }
 
 /// Lists the topics' names.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/topics", tag = "v2",
     responses((status = 200, description = "The topic names", content(
         (Vec<String> = "application/vnd.kafka.v2+json"), (Vec<String> = "application/json"),
@@ -42,7 +42,7 @@ pub(super) async fn list(
 }
 
 /// Describes a topic.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/topics/{topic}", tag = "v2",
     params(TopicPath),
     responses((status = 200, description = "The topic", content(

@@ -1,6 +1,7 @@
 //! `GET`, `POST` and `DELETE /v3/clusters/{cluster}/acls`, and `POST …/acls:batch`: ACL management.
 
 use super::link::Links;
+use crate::derives::{IntoParams, ToSchema};
 use crate::extract::QueryParams;
 use crate::extract::document::JsonBody;
 use crate::state::HttpState;
@@ -13,7 +14,6 @@ use serde_json::{Value, json};
 use server_core::error::{Error, ErrorKind};
 use server_core::security::filter::{ANY, LITERAL, MATCH, PREFIXED, RuleFilter};
 use server_core::security::{Operation, Permission, ResourceKind, Rule};
-use utoipa::{IntoParams, ToSchema};
 
 /// An enumerated field: its name, and the space-separated names of Kafka's codes, starting at 1.
 struct AclEnumField(&'static str, &'static str);
@@ -143,7 +143,7 @@ async fn add_acls(state: &HttpState, acls: Vec<Acl>) -> Result<StatusCode, Error
 }
 
 /// Lists the ACLs that match a filter.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}/acls", tag = "v3",
     params(("cluster" = String, Path, description = "The cluster's id"), Acl),
     responses((status = 200, description = "A KafkaAclList", body = Value))
@@ -161,7 +161,7 @@ pub(super) async fn list(
 }
 
 /// Adds an ACL.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v3/clusters/{cluster}/acls", tag = "v3",
     params(("cluster" = String, Path, description = "The cluster's id")),
     request_body = Acl,
@@ -176,7 +176,7 @@ pub(super) async fn create(
 }
 
 /// Adds several ACLs atomically.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v3/clusters/{cluster}/acls:batch", tag = "v3",
     params(("cluster" = String, Path, description = "The cluster's id")),
     request_body = AclBatch,
@@ -191,7 +191,7 @@ pub(super) async fn create_all(
 }
 
 /// Removes the ACLs that match a filter.
-#[utoipa::path(
+#[openapi_macros::operation(
     delete, path = "/v3/clusters/{cluster}/acls", tag = "v3",
     params(("cluster" = String, Path, description = "The cluster's id"), Acl),
     responses((status = 200, description = "The ACLs that were removed", body = Value))

@@ -24,7 +24,7 @@ fn broker_resource(links: &Links, broker: &BrokerView) -> Value {
 }
 
 /// Lists the brokers.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}/brokers", tag = "v3",
     params(("cluster" = String, Path, description = "The cluster's id")),
     responses((status = 200, description = "A KafkaBrokerList", body = Value))
@@ -37,7 +37,7 @@ pub(super) async fn list(State(state): State<HttpState>, links: Links) -> Json<V
 }
 
 /// Describes a broker.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}/brokers/{broker}", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),

@@ -24,7 +24,7 @@ fn cluster_resource(state: &HttpState, links: &Links) -> Value {
 }
 
 /// Lists the clusters; the list always contains only this cluster.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters", tag = "v3",
     responses((status = 200, description = "A KafkaClusterList", body = Value))
 )]
@@ -39,7 +39,7 @@ pub(super) async fn list(State(state): State<HttpState>, links: Links) -> Json<V
 }
 
 /// Describes the cluster.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}", tag = "v3",
     params(("cluster" = String, Path, description = "The cluster's id")),
     responses((status = 200, description = "A KafkaCluster", body = Value))

@@ -2,6 +2,7 @@
 
 use super::link::Links;
 use crate::codec::strict_json::SettingText;
+use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::extract::{NamedPathParams, TopicPath};
 use crate::response::as_body_error;
@@ -16,7 +17,6 @@ use serde_json::{Value, json};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::settings::IgnoredSetting;
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
 
 /// A setting's new value.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -84,7 +84,7 @@ fn find_setting(state: &HttpState, topic: &TopicName, name: &str) -> Result<Sett
 }
 
 /// Lists a topic's settings.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}/topics/{topic}/configs", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
@@ -104,7 +104,7 @@ pub(super) async fn list(
 }
 
 /// Returns one setting of a topic.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}/topics/{topic}/configs/{name}", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
@@ -124,7 +124,7 @@ pub(super) async fn show(
 }
 
 /// Changes a setting.
-#[utoipa::path(
+#[openapi_macros::operation(
     put, path = "/v3/clusters/{cluster}/topics/{topic}/configs/{name}", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
@@ -144,7 +144,7 @@ pub(super) async fn set(
 }
 
 /// Resets a setting to its default.
-#[utoipa::path(
+#[openapi_macros::operation(
     delete, path = "/v3/clusters/{cluster}/topics/{topic}/configs/{name}", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
@@ -186,7 +186,7 @@ async fn apply(
 }
 
 /// Changes several settings atomically.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v3/clusters/{cluster}/topics/{topic}/configs:alter", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),

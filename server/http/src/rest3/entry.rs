@@ -4,6 +4,7 @@
 use super::entry_data::EntryData;
 use crate::codec::record::{BASE64, HEADERS_MAX, Headers, IncomingRecord};
 use crate::codec::strict_json;
+use crate::derives::ToSchema;
 use crate::records::{Encoder, push_encoded};
 use base64::Engine;
 use protocol::timestamp;
@@ -12,7 +13,6 @@ use serde_json::{Value, json};
 use server_broker::Append;
 use server_core::error::{Error, ErrorKind};
 use std::borrow::Cow;
-use utoipa::ToSchema;
 
 /// A record to append.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]

@@ -11,6 +11,7 @@
 //! `data` is `null`, the key or value is null.
 
 use crate::codec::record::{BASE64, json_bytes};
+use crate::derives::ToSchema;
 use crate::records::{Encoder, ProxySchema};
 use base64::Engine;
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,6 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use server_core::error::{Error, ErrorKind};
 use server_core::registry::{SchemaType, Version};
-use utoipa::ToSchema;
 
 /// A key or a value.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]

@@ -118,7 +118,7 @@ fn find_member<'a>(view: &'a GroupView, params: &NamedPathParams) -> Result<&'a 
 }
 
 /// Lists the consumer groups.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}/consumer-groups", tag = "v3",
     params(("cluster" = String, Path, description = "The cluster's id")),
     responses((status = 200, description = "A KafkaConsumerGroupList", body = Value))
@@ -136,7 +136,7 @@ pub(super) async fn list(
 }
 
 /// Describes a consumer group.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}/consumer-groups/{group}", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
@@ -155,7 +155,7 @@ pub(super) async fn show(
 }
 
 /// Lists the consumers of a group.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}/consumer-groups/{group}/consumers", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
@@ -177,7 +177,7 @@ pub(super) async fn consumers(
 }
 
 /// Describes a consumer of a group.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}/consumer-groups/{group}/consumers/{consumer}", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
@@ -197,7 +197,7 @@ pub(super) async fn show_consumer(
 }
 
 /// Lists the partitions assigned to a consumer.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}/consumer-groups/{group}/consumers/{consumer}/assignments",
     tag = "v3",
     params(
@@ -226,7 +226,7 @@ pub(super) async fn assignments(
 }
 
 /// Describes one partition assigned to a consumer.
-#[utoipa::path(
+#[openapi_macros::operation(
     get,
     path = "/v3/clusters/{cluster}/consumer-groups/{group}/consumers/{consumer}/assignments/{topic}/partitions/{partition}",
     tag = "v3",

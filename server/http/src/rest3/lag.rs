@@ -38,7 +38,7 @@ fn lag_resource(links: &Links, view: &GroupView, lag: &LagView) -> Value {
 }
 
 /// Returns a group's maximum and total lag.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}/consumer-groups/{group}/lag-summary", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
@@ -78,7 +78,7 @@ pub(super) async fn summary(
 }
 
 /// Lists a group's lag in each partition.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}/consumer-groups/{group}/lags", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
@@ -100,7 +100,7 @@ pub(super) async fn list(
 }
 
 /// Returns a group's lag in one partition.
-#[utoipa::path(
+#[openapi_macros::operation(
     get,
     path = "/v3/clusters/{cluster}/consumer-groups/{group}/lags/{topic}/partitions/{partition}",
     tag = "v3",

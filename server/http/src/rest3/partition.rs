@@ -40,7 +40,7 @@ fn partition_resource(links: &Links, topic: &TopicName, view: &PartitionView) ->
 }
 
 /// Lists the partitions of a topic.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}/topics/{topic}/partitions", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
@@ -60,7 +60,7 @@ pub(super) async fn list(
 }
 
 /// Describes a partition.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}/topics/{topic}/partitions/{partition}", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),

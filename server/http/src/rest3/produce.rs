@@ -19,6 +19,7 @@ use super::link::Links;
 use crate::auth::RequestPrincipal;
 use crate::codec::media;
 use crate::codec::strict_json;
+use crate::derives::ToSchema;
 use crate::extract::TopicPath;
 use crate::extract::body;
 use crate::extract::document::check_utf8;
@@ -45,7 +46,6 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::timeout;
-use utoipa::ToSchema;
 
 /// The maximum number of streamed records in one append.
 const RECORDS_PER_APPEND_MAX: usize = 1000;
@@ -66,7 +66,7 @@ pub(super) struct ProduceBatchRequest {
 }
 
 /// Appends a stream of records, one JSON document per record.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v3/clusters/{cluster}/topics/{topic}/records", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
@@ -102,7 +102,7 @@ pub(super) async fn stream(
 }
 
 /// Appends a batch of records, each of which succeeds or fails independently.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v3/clusters/{cluster}/topics/{topic}/records:batch", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),

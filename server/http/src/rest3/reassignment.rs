@@ -33,7 +33,7 @@ async fn reassignments(state: &HttpState, links: &Links, topic: Option<&str>) ->
 }
 
 /// Lists the partitions of all topics whose replicas are being moved.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}/topics/-/partitions/-/reassignment", tag = "v3",
     params(("cluster" = String, Path, description = "The cluster's id")),
     responses((status = 200, description = "A KafkaReassignmentList", body = Value))
@@ -44,7 +44,7 @@ pub(super) async fn list_all(State(state): State<HttpState>, links: Links) -> Js
 }
 
 /// Lists the partitions of a topic whose replicas are being moved.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}/topics/{topic}/partitions/-/reassignment", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
@@ -64,7 +64,7 @@ pub(super) async fn list(
 }
 
 /// Describes the reassignment of a partition; 404 if none is in progress.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}/topics/{topic}/partitions/{partition}/reassignment", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),

@@ -27,7 +27,7 @@ fn replica_resource(links: &Links, topic: &TopicName, view: &PartitionView, brok
 }
 
 /// Lists the replicas of a partition.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}/topics/{topic}/partitions/{partition}/replicas", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
@@ -52,7 +52,7 @@ pub(super) async fn list(
 }
 
 /// Describes a replica.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}/topics/{topic}/partitions/{partition}/replicas/{broker}",
     tag = "v3",
     params(

@@ -3,6 +3,7 @@
 use super::link::Links;
 use crate::auth::RequestPrincipal;
 use crate::codec::strict_json::SettingText;
+use crate::derives::ToSchema;
 use crate::extract::TopicPath;
 use crate::extract::document::JsonBody;
 use crate::response::as_body_error;
@@ -19,7 +20,6 @@ use server_broker::{Created, NewTopic};
 use server_core::error::{Error, ErrorKind};
 use server_core::security::ResourceKind;
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
 
 /// A request to create a topic.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -86,7 +86,7 @@ fn topic_resource(links: &Links, topic: &TopicSummary) -> Value {
 }
 
 /// Lists the topics.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}/topics", tag = "v3",
     params(("cluster" = String, Path, description = "The cluster's id")),
     responses((status = 200, description = "A KafkaTopicList", body = Value))
@@ -103,7 +103,7 @@ pub(super) async fn list(
 }
 
 /// Creates a topic.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v3/clusters/{cluster}/topics", tag = "v3",
     params(("cluster" = String, Path, description = "The cluster's id")),
     request_body = CreateTopicRequest,
@@ -167,7 +167,7 @@ pub(super) async fn create(
 }
 
 /// Describes a topic.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}/topics/{topic}", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
@@ -184,7 +184,7 @@ pub(super) async fn show(
 }
 
 /// Increases a topic's partition count.
-#[utoipa::path(
+#[openapi_macros::operation(
     patch, path = "/v3/clusters/{cluster}/topics/{topic}", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
@@ -208,7 +208,7 @@ pub(super) async fn alter(
 }
 
 /// Deletes a topic and all its records.
-#[utoipa::path(
+#[openapi_macros::operation(
     delete, path = "/v3/clusters/{cluster}/topics/{topic}", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),

@@ -36,7 +36,7 @@ use raft::{GroupId, NodeId};
 use serde_json::json;
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::Image;
-use server_core::tasks::blocking;
+use server_core::tasks::{blocking, boxed};
 use std::time::Duration;
 use survey::Scope;
 use tokio::time::Instant;
@@ -47,6 +47,7 @@ const PLAN_TIMEOUT: Duration = Duration::from_secs(30);
 impl Cluster {
     /// Plans the recovery of the groups that have no quorum without the `lost` brokers. Queries the
     /// remaining brokers and changes nothing. Fails if such a group cannot be recovered yet.
+    #[boxed]
     pub async fn plan_recovery(&self, lost: &[NodeId]) -> Result<Recovery, Error> {
         let mut request = RecoveryRequest::default();
         request.lost = lost.iter().map(|node| node.0).collect();
@@ -59,6 +60,7 @@ impl Cluster {
 
     /// Removes the `lost` brokers and restarts the affected groups from their surviving replicas,
     /// using a fresh plan.
+    #[boxed]
     pub async fn recover(&self, lost: &[NodeId], deadline: Instant) -> Result<RecoveryView, Error> {
         Ok(self.apply_recovery(self.plan_recovery(lost).await?, deadline).await?.view)
     }
@@ -66,6 +68,7 @@ impl Cluster {
     /// Plans a recovery, and changes nothing. It reads the affected logs for up to half of the time
     /// until `deadline`.
     #[doc(hidden)]
+    #[boxed]
     pub async fn plan_requested_recovery(
         &self,
         request: &RecoveryRequest,
@@ -94,6 +97,7 @@ impl Cluster {
 
     /// Carries out a plan that was just made.
     #[doc(hidden)]
+    #[boxed]
     pub async fn apply_recovery(
         &self,
         plan: Recovery,

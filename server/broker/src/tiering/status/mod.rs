@@ -12,6 +12,7 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use server_core::metadata::{Image, METADATA_GROUP};
 use server_core::partition::Partition;
+use server_core::tasks::boxed;
 use server_core::tier::{Object, STALE_GENERATION};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -199,6 +200,7 @@ impl Tiering {
 
     /// Returns the status of every broker that responds, or nothing if the cluster has never used a
     /// location.
+    #[boxed]
     pub async fn cluster_status(&self) -> Vec<TierStatus> {
         let image = self.router.image();
         if !has_tiered_topic(&image) && image.tier_location().number() == 0 {

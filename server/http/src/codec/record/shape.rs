@@ -2,9 +2,9 @@
 //! (`write.rs`) do not use these types.
 #![allow(dead_code, reason = "the fields are used only by the OpenAPI description")]
 
+use crate::derives::ToSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
 
 /// Records to append. A fetched page is accepted unchanged; its fields other than `records` are
 /// ignored.

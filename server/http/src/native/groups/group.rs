@@ -1,6 +1,7 @@
 //! `GET /v1/groups`, `GET` and `DELETE /v1/groups/{group}`, `GET /v1/groups/{group}/lag`.
 
 use crate::auth::RequestPrincipal;
+use crate::derives::ToSchema;
 use crate::extract::{GroupPath, QueryParams};
 use crate::native::held_back::HeldBack;
 use crate::native::topic::TimeParams;
@@ -12,7 +13,6 @@ use protocol::api::{GroupSummary, GroupView, LagSample, LagView};
 use serde::Serialize;
 use server_core::error::Error;
 use server_core::security::ResourceKind;
-use utoipa::ToSchema;
 
 /// All consumer groups.
 #[derive(Debug, Serialize, ToSchema)]
@@ -64,7 +64,7 @@ pub(super) struct LagHistory {
 }
 
 /// Lists the consumer groups.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/groups", tag = "groups",
     responses((status = 200, description = "The groups", body = Groups))
 )]
@@ -78,7 +78,7 @@ pub(super) async fn list(
 }
 
 /// Describes a group: its members, their assignments, and its offsets and lag.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/groups/{group}", tag = "groups",
     params(("group" = String, Path, description = "The group")),
     responses((status = 200, description = "The group", body = GroupDescription))
@@ -94,7 +94,7 @@ pub(super) async fn describe(
 }
 
 /// Deletes a group that has no members, and its offsets.
-#[utoipa::path(
+#[openapi_macros::operation(
     delete, path = "/v1/groups/{group}", tag = "groups",
     params(("group" = String, Path, description = "The group"), TimeParams),
     responses((status = 204, description = "The group was deleted"))
@@ -109,7 +109,7 @@ pub(super) async fn delete(
 }
 
 /// Returns a group's lag, per partition and in total.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/groups/{group}/lag", tag = "groups",
     params(("group" = String, Path, description = "The group")),
     responses((status = 200, description = "The group's lag", body = Lag))
@@ -125,7 +125,7 @@ pub(super) async fn lag(
 }
 
 /// Returns a group's lag over the last ten minutes.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/groups/{group}/lag/history", tag = "groups",
     params(("group" = String, Path, description = "The group")),
     responses((status = 200, description = "The group's lag over time; empty if the group is unknown or reads a topic that the caller may not describe", body = LagHistory))

@@ -1,6 +1,7 @@
 //! `POST /v1/groups/{group}/members`: joining a consumer group.
 
 use crate::auth::RequestPrincipal;
+use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::extract::{GroupPath, QueryParams};
 use crate::native::topic::TimeParams;
@@ -20,7 +21,6 @@ use server_core::coordinator::{
 use server_core::error::{Error, ErrorKind};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use utoipa::ToSchema;
 
 /// Whether the server or the client fetches a member's records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -202,7 +202,7 @@ impl NewMember {
 /// The member is removed after `session_timeout_ms` without a heartbeat, or when it leaves with
 /// `DELETE`. With `delivery: server`, it receives records with `GET …/records`, which also counts
 /// as a heartbeat. With `delivery: client`, it must send heartbeats explicitly.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/groups/{group}/members", tag = "groups",
     params(("group" = String, Path, description = "The group; created if it does not exist"), TimeParams),
     request_body = NewMember,

@@ -2,6 +2,7 @@
 
 use super::join::Share;
 use crate::auth::RequestPrincipal;
+use crate::derives::{IntoParams, ToSchema};
 use crate::extract::document::JsonBody;
 use crate::extract::{MemberPath, QueryParams};
 use crate::native::topic::TimeParams;
@@ -15,7 +16,6 @@ use serde::{Deserialize, Serialize};
 use server_broker::Heartbeat;
 use server_core::error::{Error, ErrorKind};
 use std::time::Duration;
-use utoipa::{IntoParams, ToSchema};
 
 /// A new subscription for a member. Specify exactly one of `topics`, `topic_pattern` and
 /// `partitions`.
@@ -62,7 +62,7 @@ pub(super) struct LeaveParams {
 }
 
 /// Describes a member.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/groups/{group}/members/{member}", tag = "groups",
     params(
         ("group" = String, Path, description = "The group"),
@@ -79,7 +79,7 @@ pub(super) async fn describe(
 }
 
 /// Changes a member's subscription.
-#[utoipa::path(
+#[openapi_macros::operation(
     patch, path = "/v1/groups/{group}/members/{member}", tag = "groups",
     params(
         ("group" = String, Path, description = "The group"),
@@ -110,7 +110,7 @@ pub(super) async fn subscribe(
 }
 
 /// Removes a member from its group and reassigns its partitions immediately.
-#[utoipa::path(
+#[openapi_macros::operation(
     delete, path = "/v1/groups/{group}/members/{member}", tag = "groups",
     params(
         ("group" = String, Path, description = "The group"),
@@ -135,7 +135,7 @@ pub(super) async fn leave(
 }
 
 /// Sends a heartbeat, and returns the member's assigned and revoked partitions.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/groups/{group}/members/{member}/heartbeat", tag = "groups",
     params(
         ("group" = String, Path, description = "The group"),

@@ -1,5 +1,6 @@
 //! `GET /v1/groups/{group}/members`.
 
+use crate::derives::ToSchema;
 use crate::extract::GroupPath;
 use crate::state::HttpState;
 use axum::Json;
@@ -7,7 +8,6 @@ use axum::extract::State;
 use protocol::api::MemberView;
 use serde::Serialize;
 use server_core::error::Error;
-use utoipa::ToSchema;
 
 /// The members of a consumer group.
 #[derive(Debug, Serialize, ToSchema)]
@@ -30,7 +30,7 @@ pub(super) struct MemberSummary {
 }
 
 /// Lists the members of a group with their client ids and hosts.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/groups/{group}/members", tag = "groups",
     params(("group" = String, Path, description = "The group")),
     responses((status = 200, description = "The members", body = GroupMembers))

@@ -24,26 +24,24 @@ mod reset;
 mod resume;
 mod stream;
 
-use crate::boxed::routes;
-use crate::state::HttpState;
-use utoipa_axum::router::OpenApiRouter;
+use crate::routes::{Routes, routes};
 
 pub(super) use offsets::{CommitIn, validate_offsets};
 
 /// Returns the consumer group routes.
-pub(super) fn routes() -> OpenApiRouter<HttpState> {
-    OpenApiRouter::new()
-        .routes(routes!(group::list))
-        .routes(routes!(group::describe, group::delete))
-        .routes(routes!(group::lag))
-        .routes(routes!(group::lag_history))
-        .routes(routes!(reset::reset))
-        .routes(routes!(offsets::committed, offsets::commit, offsets::delete))
-        .routes(routes!(stream::stream))
-        .routes(routes!(members::list_members, join::join))
-        .routes(routes!(member::describe, member::subscribe, member::leave))
-        .routes(routes!(member::heartbeat))
-        .routes(routes!(records::poll))
-        .routes(routes!(offsets::commit_as_member))
-        .routes(routes!(position::list, position::seek))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .merge(routes!(group::list))
+        .merge(routes!(group::describe, group::delete))
+        .merge(routes!(group::lag))
+        .merge(routes!(group::lag_history))
+        .merge(routes!(reset::reset))
+        .merge(routes!(offsets::committed, offsets::commit, offsets::delete))
+        .merge(routes!(stream::stream))
+        .merge(routes!(members::list_members, join::join))
+        .merge(routes!(member::describe, member::subscribe, member::leave))
+        .merge(routes!(member::heartbeat))
+        .merge(routes!(records::poll))
+        .merge(routes!(offsets::commit_as_member))
+        .merge(routes!(position::list, position::seek))
 }

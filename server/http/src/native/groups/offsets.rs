@@ -2,6 +2,7 @@
 //! group's committed offsets.
 
 use crate::auth::RequestPrincipal;
+use crate::derives::{IntoParams, ToSchema};
 use crate::extract::document::JsonBody;
 use crate::extract::{GroupPath, MemberPath, QueryParams};
 use crate::native::topic::TimeParams;
@@ -17,7 +18,6 @@ use server_broker::{CommitOffsets, NewOffset};
 use server_core::coordinator::{Committer, GroupName, MemberId};
 use server_core::error::{Error, ErrorKind};
 use server_core::security::{Operation, ResourceKind};
-use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
 /// The committed offsets of a group.
@@ -153,7 +153,7 @@ pub(super) async fn visible_partitions(
 ///
 /// If a transaction is about to change one of them, the request waits briefly for it to end, and
 /// then fails with the retriable error 50309.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/groups/{group}/offsets", tag = "groups",
     params(("group" = String, Path, description = "The group"), PartitionFilterParams),
     responses((status = 200, description = "The committed offsets; null for requested partitions that have none",
@@ -173,7 +173,7 @@ pub(super) async fn committed(
 }
 
 /// Commits offsets, with or without a member.
-#[utoipa::path(
+#[openapi_macros::operation(
     put, path = "/v1/groups/{group}/offsets", tag = "groups",
     params(("group" = String, Path, description = "The group; created if it does not exist"), TimeParams),
     request_body = Commit,
@@ -197,7 +197,7 @@ pub(super) async fn commit(
 }
 
 /// Deletes the committed offsets of partitions that are not assigned to a member.
-#[utoipa::path(
+#[openapi_macros::operation(
     delete, path = "/v1/groups/{group}/offsets", tag = "groups",
     params(("group" = String, Path, description = "The group"), PartitionFilterParams),
     responses((status = 204, description = "The offsets were deleted"))
@@ -220,7 +220,7 @@ pub(super) async fn delete(
 }
 
 /// Commits offsets as a member; an empty body commits all records delivered to it.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/groups/{group}/members/{member}/offsets", tag = "groups",
     params(
         ("group" = String, Path, description = "The group"),

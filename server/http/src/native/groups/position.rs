@@ -3,6 +3,7 @@
 
 use crate::auth::RequestPrincipal;
 use crate::codec::offset;
+use crate::derives::ToSchema;
 use crate::extract::MemberPath;
 use crate::extract::document::JsonBody;
 use crate::records::{Incarnation, check_selection_size, topic_partition};
@@ -14,7 +15,6 @@ use serde::{Deserialize, Serialize};
 use server_broker::{FetchFrom, SeekTo};
 use server_core::error::{Error, ErrorKind};
 use server_core::security::{Operation, ResourceKind};
-use utoipa::ToSchema;
 use uuid::Uuid;
 
 /// The offsets that a member reads next.
@@ -92,7 +92,7 @@ impl Place {
 }
 
 /// Returns a member's position in each assigned partition.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/groups/{group}/members/{member}/positions", tag = "groups",
     params(
         ("group" = String, Path, description = "The group"),
@@ -117,7 +117,7 @@ pub(super) async fn list(
 }
 
 /// Seeks a member to new positions.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/groups/{group}/members/{member}/positions", tag = "groups",
     params(
         ("group" = String, Path, description = "The group"),

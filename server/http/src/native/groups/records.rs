@@ -7,6 +7,7 @@ use crate::auth::RequestPrincipal;
 use crate::codec::media::MediaType;
 use crate::codec::record::shape::{TopicRecord, V2Fetched};
 use crate::decoding::Decode;
+use crate::derives::{IntoParams, ToSchema};
 use crate::extract::{MemberPath, QueryParams};
 use crate::native::held_back::HeldBack;
 use crate::records::{GroupPage, NextPoll, PageBounds, PageLimits, PartitionPosition, poll_page};
@@ -20,7 +21,6 @@ use serde::{Deserialize, Serialize};
 use server_broker::{Delivered, Poll};
 use server_core::error::{Error, ErrorKind};
 use std::io::Write;
-use utoipa::{IntoParams, ToSchema};
 
 const OFFERED: &[MediaType] = &[
     MediaType::Json,
@@ -100,7 +100,7 @@ impl PollParams {
 /// The request counts as a heartbeat and takes part in rebalances. If the member joined with
 /// `auto_commit`, it also commits the previous delivery. Responds as soon as records are available,
 /// or without records after `wait_ms`.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/groups/{group}/members/{member}/records", tag = "groups",
     params(
         ("group" = String, Path, description = "The group"),

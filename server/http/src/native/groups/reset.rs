@@ -2,6 +2,7 @@
 
 use super::offsets::visible_partitions;
 use crate::auth::RequestPrincipal;
+use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::extract::{GroupPath, QueryParams};
 use crate::native::held_back::HeldBack;
@@ -17,7 +18,6 @@ use server_broker::{ResetOffsets, ResetTo};
 use server_core::error::{Error, ErrorKind};
 use server_core::security::Operation;
 use std::time::Duration;
-use utoipa::ToSchema;
 
 /// A request to reset a group's offsets.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -113,7 +113,7 @@ fn parse_duration(text: &str) -> Option<Duration> {
 }
 
 /// Resets a group's committed offsets; `dry_run` only reports the result.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/groups/{group}/reset", tag = "groups",
     params(("group" = String, Path, description = "The group; created if it does not exist"), TimeParams),
     request_body = Reset,

@@ -20,6 +20,7 @@ use crate::codec::media::MediaType;
 use crate::connection::attributes::ConnectionInfo;
 use crate::connection::delivery::DeliveryTracker;
 use crate::decoding::Decode;
+use crate::derives::IntoParams;
 use crate::extract::{GroupPath, QueryParams};
 use crate::native::event_id::EventId;
 use crate::native::framing::Framing;
@@ -38,7 +39,6 @@ use server_core::coordinator::{Delivery, GroupName, InstanceId};
 use server_core::error::{Error, ErrorKind};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use utoipa::IntoParams;
 
 const OFFERED: &[MediaType] = &[MediaType::EventStream, MediaType::Ndjson];
 /// The default session timeout. The node sends a heartbeat every third of it, regardless of how
@@ -115,7 +115,7 @@ impl FromRequestParts<HttpState> for StreamConnection {
 /// the member's id, with which the client can commit through `POST …/members/{member}/offsets`.
 /// `event: assignment` lists the assigned partitions. `event: error` and `event: end` give the
 /// reason why the stream ends.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/groups/{group}/records", tag = "groups",
     params(
         ("group" = String, Path, description = "The group; created if it does not exist"),

@@ -2,6 +2,7 @@
 
 use crate::auth::RequestPrincipal;
 use crate::codec::strict_json::SettingText;
+use crate::derives::ToSchema;
 use crate::extract::TopicPath;
 use crate::extract::document::JsonBody;
 use crate::native::topic::settings_as_strings;
@@ -15,7 +16,6 @@ use serde::Deserialize;
 use server_core::error::{Error, ErrorKind};
 use server_core::security::ResourceKind;
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
 
 /// A change to a topic. It has exactly one of `config` and `before`.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -43,7 +43,7 @@ pub(super) struct FirstKept {
 /// Counts the scheduled jobs that a change would remove before their delivery time.
 ///
 /// Changes nothing. The count is 0 below feature level 6.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/topics/{topic}/scheduled/at-risk", tag = "queues", params(TopicPath),
     request_body = PlannedRemoval,
     responses((status = 200, description = "The number of jobs", body = JobsAtRisk))

@@ -1,6 +1,7 @@
 //! `GET /v1/queues/{queue}/dead`: the dead records of a queue.
 
 use crate::auth::RequestPrincipal;
+use crate::derives::IntoParams;
 use crate::extract::{QueryParams, QueuePath};
 use crate::records::topic_partition;
 use crate::state::HttpState;
@@ -10,7 +11,6 @@ use protocol::TopicPartition;
 use protocol::api::DeadRecords;
 use serde::Deserialize;
 use server_core::error::{Error, ErrorKind};
-use utoipa::IntoParams;
 
 const DEFAULT_RECORDS: usize = 100;
 
@@ -33,7 +33,7 @@ pub(super) struct DeadParams {
 /// Lists the dead records that a redrive would deliver again.
 ///
 /// Read a record from its topic, partition and offset. Requires feature level 4.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/queues/{queue}/dead", tag = "queues", params(QueuePath, DeadParams),
     responses((status = 200, description = "A page of dead records", body = DeadRecords))
 )]

@@ -3,6 +3,7 @@
 use super::replay::{QueueOffset, QueueStart, positions};
 use crate::auth::RequestPrincipal;
 use crate::codec::strict_json::SettingText;
+use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::extract::{QueryParams, QueuePath};
 use crate::native::topic::TimeParams;
@@ -20,7 +21,6 @@ use server_core::queue::{QUEUE_SETTINGS, QueueSettings, SettingChanges, names};
 use server_core::security::Operation;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use utoipa::ToSchema;
 
 /// The topics and settings of a queue.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -167,7 +167,7 @@ impl QueueDefinition {
 ///
 /// Absent settings get their defaults. Those that have no field of their own are replaced only if
 /// `overrides` is given. The queue keeps its progress in the topics that it already reads.
-#[utoipa::path(
+#[openapi_macros::operation(
     put, path = "/v1/queues/{queue}", tag = "queues", params(QueuePath, TimeParams),
     request_body = QueueDefinition,
     responses(
@@ -212,7 +212,7 @@ pub(super) async fn declare(
 ///
 /// If the queue loses scheduled jobs with a topic or in a reset, the response also has their number
 /// in `scheduled_lost`. So does that of `PUT`.
-#[utoipa::path(
+#[openapi_macros::operation(
     patch, path = "/v1/queues/{queue}", tag = "queues", params(QueuePath, TimeParams),
     request_body = QueueDefinition,
     responses((status = 200, description = "The changed queue", body = QueueView))

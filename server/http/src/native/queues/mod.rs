@@ -24,27 +24,25 @@ mod replay;
 mod scheduled;
 mod settle;
 
-use crate::boxed::routes;
-use crate::state::HttpState;
-use utoipa_axum::router::OpenApiRouter;
+use crate::routes::{Routes, routes};
 
 /// Returns the routes of queues.
-pub(super) fn routes() -> OpenApiRouter<HttpState> {
-    OpenApiRouter::new()
-        .routes(routes!(queue::list))
-        .routes(routes!(queue::describe, definition::declare, definition::alter, queue::delete))
-        .routes(routes!(receive::receive))
-        .routes(routes!(settle::acknowledge))
-        .routes(routes!(settle::release))
-        .routes(routes!(settle::reject))
-        .routes(routes!(settle::extend))
-        .routes(routes!(replay::redrive))
-        .routes(routes!(replay::reset))
-        .routes(routes!(dead::list))
-        .routes(routes!(scheduled::list))
-        .routes(routes!(scheduled::cancel))
-        .routes(routes!(scheduled::run))
-        .routes(routes!(at_risk::count))
-        .routes(routes!(progress::status))
-        .routes(routes!(progress::export, progress::import))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .merge(routes!(queue::list))
+        .merge(routes!(queue::describe, definition::declare, definition::alter, queue::delete))
+        .merge(routes!(receive::receive))
+        .merge(routes!(settle::acknowledge))
+        .merge(routes!(settle::release))
+        .merge(routes!(settle::reject))
+        .merge(routes!(settle::extend))
+        .merge(routes!(replay::redrive))
+        .merge(routes!(replay::reset))
+        .merge(routes!(dead::list))
+        .merge(routes!(scheduled::list))
+        .merge(routes!(scheduled::cancel))
+        .merge(routes!(scheduled::run))
+        .merge(routes!(at_risk::count))
+        .merge(routes!(progress::status))
+        .merge(routes!(progress::export, progress::import))
 }

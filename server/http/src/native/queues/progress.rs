@@ -3,6 +3,7 @@
 use crate::auth::RequestPrincipal;
 use crate::codec::media::MediaType;
 use crate::codec::record::shape::Binary;
+use crate::derives::{IntoParams, ToSchema};
 use crate::extract::{PartitionPath, QueryParams, QueuePath, TopicPath, body};
 use crate::state::HttpState;
 use axum::Json;
@@ -14,7 +15,6 @@ use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
 use server_core::queue::CopySource;
 use server_core::security::{Operation, ResourceKind};
-use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
 const VERSION_BYTES_MAX: usize = 64;
@@ -59,7 +59,7 @@ pub(super) struct ExportParams {
 /// Reports whether the progress of a queue has changed, and whether it is a copy.
 ///
 /// Intended for backups and mirrors. Requires feature level 4.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/queues/{queue}/progress", tag = "queues", params(QueuePath),
     responses((status = 200, description = "The available partitions", body = ProgressStatuses))
 )]
@@ -82,7 +82,7 @@ pub(super) async fn status(
 ///
 /// Intended for backups and mirrors. The format is opaque, and every later release can import it.
 /// The caller also needs `Read` on the topic. Requires feature level 4.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/queues/{queue}/progress/{topic}/{partition}", tag = "queues",
     params(QueuePath, TopicPath, ("partition" = u32, Path, description = "The partition"), ExportParams),
     responses((status = 200, description = "The progress", content((inline(Binary) = "application/octet-stream"))))
@@ -114,7 +114,7 @@ pub(super) async fn export(
 /// Intended for backups and mirrors, whose partitions have the offsets of their source. Records
 /// that were locked are ready again, and those that the partition does not have yet count as
 /// unread. Requires feature level 4.
-#[utoipa::path(
+#[openapi_macros::operation(
     put, path = "/v1/queues/{queue}/progress/{topic}/{partition}", tag = "queues",
     params(QueuePath, TopicPath, ("partition" = u32, Path, description = "The partition"), ImportParams),
     request_body(description = "An exported progress", content((inline(Binary) = "application/octet-stream"))),

@@ -1,6 +1,7 @@
 //! `GET /v1/queues`, and `GET` and `DELETE /v1/queues/{queue}`.
 
 use crate::auth::RequestPrincipal;
+use crate::derives::ToSchema;
 use crate::extract::{QueryParams, QueuePath};
 use crate::native::held_back::HeldBack;
 use crate::native::topic::TimeParams;
@@ -13,7 +14,6 @@ use serde::Serialize;
 use server_core::error::Error;
 use server_core::metadata::Queue;
 use server_core::security::ResourceKind;
-use utoipa::ToSchema;
 
 /// A list of queues.
 #[derive(Debug, Serialize, ToSchema)]
@@ -79,7 +79,7 @@ impl QueueDescription {
 }
 
 /// Lists the queues that the caller may describe.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/queues", tag = "queues",
     responses((status = 200, description = "The queues with their totals", body = QueueList))
 )]
@@ -109,7 +109,7 @@ pub(super) async fn list(
 }
 
 /// Describes a queue and its partitions.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/queues/{queue}", tag = "queues", params(QueuePath),
     responses((status = 200, description = "The queue", body = QueueDescription))
 )]
@@ -125,7 +125,7 @@ pub(super) async fn describe(
 /// Deletes a queue and its progress.
 ///
 /// Its topics keep their records.
-#[utoipa::path(
+#[openapi_macros::operation(
     delete, path = "/v1/queues/{queue}", tag = "queues", params(QueuePath, TimeParams),
     responses((status = 204, description = "The queue is deleted"))
 )]

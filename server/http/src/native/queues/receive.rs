@@ -5,6 +5,7 @@ use super::settle::parse_receipts;
 use crate::auth::RequestPrincipal;
 use crate::codec::record::shape::TopicRecord;
 use crate::decoding::Decode;
+use crate::derives::{IntoParams, ToSchema};
 use crate::extract::document::JsonBody;
 use crate::extract::{QueryParams, QueuePath};
 use crate::native::held_back::HeldBack;
@@ -22,7 +23,6 @@ use server_core::metadata::Queue;
 use server_core::queue::Disposition;
 use std::time::Duration;
 use tokio::time::Instant;
-use utoipa::{IntoParams, ToSchema};
 
 const DEFAULT_BYTES: usize = 1 << 20;
 /// How long a response waits for other records to be settled. It is short, because the locks of its
@@ -111,7 +111,7 @@ impl QueueReceive {
 ///
 /// Responds as soon as records are available, or without records after `wait_ms`. A record that is
 /// not acknowledged before its lock ends is delivered again.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/queues/{queue}/receive", tag = "queues", params(QueuePath, ReceiveParams),
     request_body = QueueReceive,
     responses((status = 200, description = "Records, possibly none", body = QueueReceived))

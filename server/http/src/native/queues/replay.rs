@@ -3,6 +3,7 @@
 
 use super::queue::QueueDescription;
 use crate::auth::RequestPrincipal;
+use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::extract::{QueryParams, QueuePath};
 use crate::native::topic::TimeParams;
@@ -17,7 +18,6 @@ use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Image, Queue};
 use server_core::security::Operation;
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
 
 /// One of the two ends of a partition.
 #[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
@@ -136,7 +136,7 @@ impl QueueReset {
 ///
 /// The records are read from the queue's own topics. Their dead letters stay in the dead-letter
 /// topic.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/queues/{queue}/redrive", tag = "queues", params(QueuePath, TimeParams),
     request_body = QueueRedrive,
     responses((status = 200, description = "The records are ready", body = QueueRedriven))
@@ -171,7 +171,7 @@ pub(super) async fn redrive(
 ///
 /// The affected partitions lose their locks, delivery counts, dead records, cancellations and
 /// totals.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/queues/{queue}/reset", tag = "queues", params(QueuePath, TimeParams),
     request_body = QueueReset,
     responses((status = 200, description = "The queue after the reset", body = QueueDescription))

@@ -1,6 +1,7 @@
 //! `/v1/queues/{queue}/scheduled`: lists and cancels scheduled jobs, and runs them early.
 
 use crate::auth::RequestPrincipal;
+use crate::derives::{IntoParams, ToSchema};
 use crate::extract::document::JsonBody;
 use crate::extract::{QueryParams, QueuePath};
 use crate::native::topic::TimeParams;
@@ -17,7 +18,6 @@ use server_broker::JobFilter;
 use server_core::error::{Error, ErrorKind};
 use server_core::queue::Mark;
 use server_core::security::Operation;
-use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
 const DEFAULT_JOBS: usize = 100;
@@ -87,7 +87,7 @@ pub(super) struct JobResults {
 /// Lists the jobs that wait for their delivery time.
 ///
 /// A due job is listed until the queue takes it for delivery. Requires feature level 6.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/v1/queues/{queue}/scheduled", tag = "queues", params(QueuePath, ScheduledParams),
     responses((status = 200, description = "A page of jobs, the earliest first", body = ScheduledJobs))
 )]
@@ -122,7 +122,7 @@ pub(super) async fn list(
 ///
 /// No worker receives a job whose status is `cancelled`. Its record stays in the topic, and other
 /// queues deliver it. Requires feature level 6.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/queues/{queue}/scheduled/cancel", tag = "queues", params(QueuePath, TimeParams),
     request_body = JobSelection,
     responses((status = 200, description = "The status of each job", body = JobResults))
@@ -140,7 +140,7 @@ pub(super) async fn cancel(
 /// Makes scheduled jobs ready before their delivery time.
 ///
 /// They are not delivered again at that time. Requires feature level 6.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/queues/{queue}/scheduled/run", tag = "queues", params(QueuePath, TimeParams),
     request_body = JobSelection,
     responses((status = 200, description = "The status of each job", body = JobResults))

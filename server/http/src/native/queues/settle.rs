@@ -2,6 +2,7 @@
 //! records that it holds.
 
 use crate::auth::RequestPrincipal;
+use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::extract::{QueryParams, QueuePath};
 use crate::native::topic::TimeParams;
@@ -13,7 +14,6 @@ use serde::{Deserialize, Serialize};
 use server_core::coordinator::GroupName;
 use server_core::error::{Error, ErrorKind};
 use server_core::queue::{DeliveryReceipt, Disposition};
-use utoipa::ToSchema;
 
 /// The deliveries to acknowledge.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -74,7 +74,7 @@ pub(super) struct ReceiptResults {
 /// Acknowledges records, which are then never delivered again.
 ///
 /// It also succeeds after the lock has expired, unless the record has died. It can be repeated.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/queues/{queue}/ack", tag = "queues", params(QueuePath, TimeParams),
     request_body = QueueAcknowledge,
     responses((status = 200, description = "The result for each receipt", body = ReceiptResults))
@@ -92,7 +92,7 @@ pub(super) async fn acknowledge(
 /// Releases records for another delivery.
 ///
 /// By default the delivery counts as failed, so a record dies if it was its last.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/queues/{queue}/release", tag = "queues", params(QueuePath, TimeParams),
     request_body = QueueRelease,
     responses((status = 200, description = "The result for each receipt", body = ReceiptResults))
@@ -118,7 +118,7 @@ pub(super) async fn release(
 }
 
 /// Rejects records, which die without further deliveries.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/queues/{queue}/reject", tag = "queues", params(QueuePath, TimeParams),
     request_body = QueueReject,
     responses((status = 200, description = "The result for each receipt", body = ReceiptResults))
@@ -136,7 +136,7 @@ pub(super) async fn reject(
 /// Extends the locks of records.
 ///
 /// The receipts stay valid.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/v1/queues/{queue}/extend", tag = "queues", params(QueuePath, TimeParams),
     request_body = QueueExtend,
     responses((status = 200, description = "The result for each receipt", body = ReceiptResults))

@@ -2,6 +2,7 @@
 
 use super::{InstancePath, respond, v2_error};
 use crate::auth::RequestPrincipal;
+use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::records::subscription;
 use crate::state::HttpState;
@@ -16,7 +17,6 @@ use server_core::error::{Error, ErrorKind};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
-use utoipa::ToSchema;
 
 /// How long an assign request waits for the assignment to take effect, so that the instance can
 /// seek right afterwards. The instance may never receive partitions that are manually assigned to
@@ -34,7 +34,7 @@ pub(super) struct Places {
 }
 
 /// Manually assigns partitions to an instance, replacing its previous assignment.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/consumers/{group}/instances/{instance}/assignments", tag = "v2",
     params(
         ("group" = String, Path, description = "The group"),
@@ -103,7 +103,7 @@ async fn wait_for_assignment(
 }
 
 /// Returns the partitions assigned to an instance, manually or through its subscription.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/consumers/{group}/instances/{instance}/assignments", tag = "v2",
     params(
         ("group" = String, Path, description = "The group"),

@@ -2,6 +2,7 @@
 
 use super::{InstancePath, respond, v2_error};
 use crate::auth::RequestPrincipal;
+use crate::derives::{IntoParams, ToSchema};
 use crate::extract::document::JsonBody;
 use crate::extract::{GroupPath, QueryParams};
 use crate::origin::BaseUrl;
@@ -19,7 +20,6 @@ use server_core::error::{Error, ErrorKind};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
-use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
 /// How long an instance may be idle before it is removed (`consumer.instance.timeout.ms` in the
@@ -209,7 +209,7 @@ impl NewInstance {
 }
 
 /// Creates a consumer instance in a group.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/consumers/{group}", tag = "v2",
     params(("group" = String, Path, description = "The group; created if it does not exist")),
     request_body(description = "The options of the instance", content(
@@ -248,7 +248,7 @@ pub(super) async fn create(
 }
 
 /// Deletes a consumer instance and reassigns its partitions immediately.
-#[utoipa::path(
+#[openapi_macros::operation(
     delete, path = "/consumers/{group}/instances/{instance}", tag = "v2",
     params(
         ("group" = String, Path, description = "The group"),

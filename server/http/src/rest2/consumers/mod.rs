@@ -18,27 +18,25 @@ mod records;
 mod subscription;
 
 use super::respond;
-use crate::boxed::routes;
 use crate::extract::NamedPathParams;
-use crate::state::HttpState;
+use crate::routes::{Routes, routes};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use server_core::coordinator::{GroupName, MemberId};
 use server_core::error::{Error, ErrorKind};
-use utoipa_axum::router::OpenApiRouter;
 
 /// Returns the consumer instance routes.
-pub(super) fn routes() -> OpenApiRouter<HttpState> {
-    OpenApiRouter::new()
-        .routes(routes!(instance::create))
-        .routes(routes!(instance::delete))
-        .routes(routes!(subscription::show, subscription::subscribe, subscription::unsubscribe))
-        .routes(routes!(assignment::show, assignment::assign))
-        .routes(routes!(position::seek))
-        .routes(routes!(position::to_beginning))
-        .routes(routes!(position::to_end))
-        .routes(routes!(records::poll))
-        .routes(routes!(offsets::committed, offsets::commit))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .merge(routes!(instance::create))
+        .merge(routes!(instance::delete))
+        .merge(routes!(subscription::show, subscription::subscribe, subscription::unsubscribe))
+        .merge(routes!(assignment::show, assignment::assign))
+        .merge(routes!(position::seek))
+        .merge(routes!(position::to_beginning))
+        .merge(routes!(position::to_end))
+        .merge(routes!(records::poll))
+        .merge(routes!(offsets::committed, offsets::commit))
 }
 
 /// The consumer instance in the request path.

@@ -3,6 +3,7 @@
 use super::instance::{COMMITS_KEY, COMMITS_NEXT};
 use super::{InstancePath, respond, v2_error};
 use crate::auth::RequestPrincipal;
+use crate::derives::{IntoParams, ToSchema};
 use crate::extract::QueryParams;
 use crate::extract::document::JsonBody;
 use crate::records::{parse_partition_list, topic_partition, topic_partitions};
@@ -16,7 +17,6 @@ use server_broker::{CommitOffsets, NewOffset};
 use server_core::coordinator::Committer;
 use server_core::error::{Error, ErrorKind};
 use server_core::security::Operation;
-use utoipa::{IntoParams, ToSchema};
 
 /// The offsets to commit. An empty body commits all records that the instance has read.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -118,7 +118,7 @@ fn parse_offsets(offsets: Vec<OffsetIn>, increment: u64) -> Result<Vec<NewOffset
 ///
 /// Each entry in `offsets` is the offset of the last processed record. The offset that is
 /// committed, and later read back, is one higher.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/consumers/{group}/instances/{instance}/offsets", tag = "v2",
     params(
         ("group" = String, Path, description = "The group"),
@@ -180,7 +180,7 @@ pub(super) async fn commit(
 }
 
 /// Returns the committed offsets of the instance's group.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/consumers/{group}/instances/{instance}/offsets", tag = "v2",
     params(
         ("group" = String, Path, description = "The group"),

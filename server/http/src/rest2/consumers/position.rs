@@ -3,6 +3,7 @@
 use super::assignment::Places;
 use super::{InstancePath, v2_error};
 use crate::auth::RequestPrincipal;
+use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::records::{check_selection_size, topic_partition, topic_partitions};
 use crate::state::HttpState;
@@ -13,7 +14,6 @@ use serde::{Deserialize, Serialize};
 use server_broker::SeekTo;
 use server_core::error::{Error, ErrorKind};
 use server_core::security::Operation;
-use utoipa::ToSchema;
 
 /// A request to change an instance's positions.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -96,7 +96,7 @@ fn uniform_targets(request: &Places, to: SeekTo) -> Result<Vec<(TopicPartition, 
 }
 
 /// Seeks an instance to new positions, by offset or by timestamp.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/consumers/{group}/instances/{instance}/positions", tag = "v2",
     params(
         ("group" = String, Path, description = "The group"),
@@ -118,7 +118,7 @@ pub(super) async fn seek(
 }
 
 /// Seeks an instance to the beginning of the given partitions.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/consumers/{group}/instances/{instance}/positions/beginning", tag = "v2",
     params(
         ("group" = String, Path, description = "The group"),
@@ -140,7 +140,7 @@ pub(super) async fn to_beginning(
 }
 
 /// Seeks an instance to the end of the given partitions.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/consumers/{group}/instances/{instance}/positions/end", tag = "v2",
     params(
         ("group" = String, Path, description = "The group"),

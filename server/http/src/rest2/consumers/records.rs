@@ -6,6 +6,7 @@ use crate::auth::RequestPrincipal;
 use crate::codec::media::{self, MediaType};
 use crate::codec::record::shape::V2Fetched;
 use crate::decoding::Decode;
+use crate::derives::IntoParams;
 use crate::extract::QueryParams;
 use crate::records::{NextPoll, PageBounds, PageLimits, poll_page};
 use crate::response::with_content_type;
@@ -20,7 +21,6 @@ use protocol::api::MemberView;
 use serde::Deserialize;
 use server_broker::{Delivered, Poll, ReadSource};
 use server_core::error::{Error, ErrorKind};
-use utoipa::IntoParams;
 
 /// The query parameters of a poll. Values above the node's limits are clamped.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -37,7 +37,7 @@ pub(super) struct PollParams {
 }
 
 /// Polls for records from the partitions assigned to an instance.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/consumers/{group}/instances/{instance}/records", tag = "v2",
     params(
         ("group" = String, Path, description = "The group"),

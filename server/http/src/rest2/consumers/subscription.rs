@@ -3,6 +3,7 @@
 
 use super::{InstancePath, respond, v2_error};
 use crate::auth::RequestPrincipal;
+use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::records::subscription;
 use crate::state::HttpState;
@@ -13,7 +14,6 @@ use protocol::api::MemberView;
 use serde::{Deserialize, Serialize};
 use server_core::coordinator::Subscription;
 use server_core::error::{Error, ErrorKind};
-use utoipa::ToSchema;
 
 /// A subscription to a list of topics or to a topic pattern.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -38,7 +38,7 @@ pub(super) struct Subscribed {
 }
 
 /// Subscribes an instance to topics, replacing its previous subscription.
-#[utoipa::path(
+#[openapi_macros::operation(
     post, path = "/consumers/{group}/instances/{instance}/subscription", tag = "v2",
     params(
         ("group" = String, Path, description = "The group"),
@@ -79,7 +79,7 @@ pub(super) async fn subscribe(
 }
 
 /// Returns the topics that an instance is subscribed to.
-#[utoipa::path(
+#[openapi_macros::operation(
     get, path = "/consumers/{group}/instances/{instance}/subscription", tag = "v2",
     params(
         ("group" = String, Path, description = "The group"),
@@ -110,7 +110,7 @@ fn subscribed_topics(view: MemberView) -> Vec<String> {
 }
 
 /// Removes an instance's subscription or manual assignment.
-#[utoipa::path(
+#[openapi_macros::operation(
     delete, path = "/consumers/{group}/instances/{instance}/subscription", tag = "v2",
     params(
         ("group" = String, Path, description = "The group"),
