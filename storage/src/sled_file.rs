@@ -97,6 +97,8 @@ fn correct_message(bytes: &mut [u8], number: u64) -> bool {
                 || Message::read(rest, number).is_some()
         })
     };
+    // A flip in the header can change the length or the stored checksum, so each of its bits is
+    // tried.
     let bits = located.into_iter().chain(0..MESSAGE_HEADER_BYTES_MAX * 8);
     bit_flip::correct(bytes, bits, is_valid).is_some()
 }

@@ -34,6 +34,7 @@ pub(crate) fn replay(
     for place in 0..file.metadata()?.len().div_ceil(SEGMENT_BYTES) {
         order.extend(number_of(&read(place)?).map(|number| (number, place)));
     }
+    // sled reuses segments, so their order in the file is not the order of the writes.
     order.sort_unstable();
     let mut prefixes: HashMap<u64, Vec<u8>> = HashMap::new();
     for (number, place) in order {
@@ -66,6 +67,7 @@ fn decode_leaf<'a>(mut body: &'a [u8], prefix: &mut Vec<u8>) -> Option<Write<'a>
     let prefix_len = usize::from(*body.split_off_first()?);
     let (low, high) = (field(&mut body)?, field(&mut body)?);
     low.get(..prefix_len)?.clone_into(prefix);
+    // Only a leaf, which has tag 0, holds rows.
     body = body.strip_prefix(&[0])?;
     let keys: Option<Vec<_>> = (0..varint(&mut body)?).map(|_| field(&mut body)).collect();
     let rows = keys?.into_iter().map(|key| Some(([&prefix[..], key].concat(), field(&mut body)?)));

@@ -42,8 +42,10 @@ pub(super) fn open(dir: &Path, cache_bytes: usize) -> io::Result<Opened> {
     let (seal, sealed_writes) = seal::read(dir)?;
     let path = dir.join(second_copy::FILE);
     let file = RowFile::open(&path)?;
+    // The seal's number reveals a database that went back even if the copy is lost.
     let durable = sealed_writes.max(file.as_ref().map_or(0, |file| file.header.writes));
     let is_copy_intact = match &file {
+        // A release that breaks the seal changes rows without updating the copy.
         Some(file) => seal != Seal::Broken && file.header.writes == durable && file.is_intact()?,
         None => false,
     };
@@ -51,6 +53,7 @@ pub(super) fn open(dir: &Path, cache_bytes: usize) -> io::Result<Opened> {
 
     let source = file.as_ref().filter(|file| is_copy_intact && file.header.has_rows);
     let mut finding = None;
+    // The correction must precede the opening, at which sled erases what follows a flipped bit.
     if source.is_none() && sled_file::correct_bits(dir)?.is_corrected {
         finding = Some("state/db has a flipped bit; it is corrected at startup".to_owned());
     }
@@ -64,6 +67,7 @@ pub(super) fn open(dir: &Path, cache_bytes: usize) -> io::Result<Opened> {
     let (tables, mut summary) = match verified {
         Ok(verified) => verified,
         Err(reason) => {
+            // A rebuild from a stale copy would undo the writes of an earlier release.
             seal::require_known(dir, seal, &reason)?;
             let damage = format!("the database in state/ is damaged ({reason})");
             let source = source.ok_or_else(|| {
@@ -81,6 +85,7 @@ pub(super) fn open(dir: &Path, cache_bytes: usize) -> io::Result<Opened> {
         finding = Some(format!("{damage}; it is rebuilt from the database at startup"));
     }
     if seal != Seal::Intact {
+        // An earlier release may have changed rows without stamping them.
         summary.writes += 1;
         tables.stamp(summary, summary)?;
         tables.database.durable_flush()?;
@@ -93,11 +98,13 @@ pub(super) fn open(dir: &Path, cache_bytes: usize) -> io::Result<Opened> {
         // A killed process may have left its last commit only in the page cache.
         file.commit(summary)?;
     } else {
+        // Later flushes copy the rows in slices, because a file without rows is due for a rewrite.
         file.clear(summary)?;
     }
     if is_new {
         sync_all(&File::open(dir)?)?;
     }
+    // The seal vouches for the stamp and the copy, so both must be durable first.
     if seal != Seal::Intact {
         seal::attach(dir)?;
     }

@@ -132,6 +132,7 @@ impl RowFile {
     /// Commits an empty body, and frees its space.
     pub(super) fn clear(&mut self, summary: Summary) -> io::Result<()> {
         self.header = Header { has_rows: summary.bytes == 0, ..Header::default() };
+        // The header comes first, so that a crash cannot leave it describing a truncated body.
         self.commit(summary)?;
         self.file.set_len(BODY_POSITION)
     }

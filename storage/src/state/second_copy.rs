@@ -42,6 +42,7 @@ struct Successor {
 
 impl SecondCopy {
     pub(super) fn new(dir: &Path, file: RowFile) -> Self {
+        // An interrupted rewrite cannot resume, because its cursor was only in memory.
         drop(fs::remove_file(dir.join(SUCCESSOR_FILE)));
         Self { dir: dir.to_owned(), file, successor: None }
     }
@@ -105,10 +106,12 @@ impl SecondCopy {
         if self.is_rewriting() && !self.is_in_place() {
             self.successor = None;
         }
+        // A failed rewrite does not fail the flush, because the current file is still valid.
         if let Err(error) = self.write_slice(changes, summary) {
             self.abandon_rewrite(&error);
         }
         if let Some(successor) = self.successor.take_if(|successor| successor.next.is_none()) {
+            // The successor already has these changes and the file's name.
             self.file = successor.file;
             return sync_all(&successor.dir);
         }
@@ -124,6 +127,7 @@ impl SecondCopy {
 
     /// Returns whether there was space for `changes`.
     fn append(&mut self, changes: &[u8], summary: Summary) -> io::Result<bool> {
+        // Without room for a rewrite, the file would grow into the space that the database needs.
         if self.is_oversized(summary) && !self.is_rewriting() && !self.has_room(summary) {
             return Ok(false);
         }
@@ -140,6 +144,7 @@ impl SecondCopy {
             file.append(changes)?;
         }
         file.append(&std::mem::take(slice))?;
+        // Each slice is synced, so that the last flush does not have to sync the whole file.
         file.commit(summary)?;
         if next.is_none() {
             fs::rename(self.dir.join(SUCCESSOR_FILE), self.dir.join(FILE))?;

@@ -60,6 +60,7 @@ impl Receipt {
 
     pub(super) fn store(mut self, state: &State) -> io::Result<()> {
         while codec::encode(&self).len() > RECEIPT_BYTES_MAX && self.loss.notes.len() > 1 {
+            // Two notes make way for one, so that the list shrinks in every round.
             self.loss.notes.truncate(self.loss.notes.len() - 2);
             self.loss.notes.push("the broker's log has further consequences".to_owned());
         }
@@ -69,6 +70,7 @@ impl Receipt {
 
     /// Removes the receipt if its discard has not changed the log, and returns whether it did.
     pub(super) fn remove_if_void(&self, store: &Store) -> io::Result<bool> {
+        // Holes are filled in order, so none was filled if the first entry is still lost.
         let is_void =
             store.damage(self.group)?.holes.iter().any(|it| it.entries.contains(&self.first));
         if is_void {

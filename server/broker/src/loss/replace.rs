@@ -90,6 +90,8 @@ impl Losses {
             Verdict::Waiting { damage, .. } => (damage, false),
             Verdict::Lost(damage) => (damage, true),
         };
+        // Healing takes this lock too, so the discard must release it before it resumes the
+        // replica.
         let patching = self.healer.lock().await;
         let replica = self.damaged_replica(group, damage).await;
         let (planned, mut replica) = blocking(move || (plan_at(&replica, offset), replica)).await?;
@@ -123,6 +125,7 @@ impl Losses {
                 drop(patching);
                 return Box::pin(self.resume_salvaged(group, offset)).await.map(Discard::Done);
             }
+            // The salvage has changed the holes, so the new plan may have other doubts.
             if let Err(reason) = check(&planned, is_lost, call) {
                 return Ok(Discard::Refused(reason));
             }
@@ -202,6 +205,7 @@ impl Losses {
         let is_intact = self.reopen_patched(group).await?;
         let deadline = Instant::now() + SETTLE_WAIT;
         self.heal_peers(group, offset, deadline).await;
+        // A replica that further damage keeps closed leaves its receipt to `keep_settling`.
         if (is_intact || self.is_running(group))
             && let Err(error) = self.settle(receipt, deadline).await
         {
@@ -339,10 +343,12 @@ fn write(
     tier: Option<&Tier>,
 ) -> io::Result<Receipt> {
     let (store, group) = (replica.store.clone(), replica.group);
+    // The damage was found before the caller took the healer's lock, so the plan may be stale.
     if store.damage(group)? != replica.damage {
         return Err(io::Error::other("the damage has changed"));
     }
     if replica.damage.tail.is_some() && planned.iter().any(|it| it.filling.is_tail()) {
+        // Stand-ins can fill only a hole, and a tail becomes one once it has an end.
         store.skip_lost_tail(group, SKIPPED_OFFSETS)?;
         replica.damage = store.damage(group)?;
         planned = replan(&replica, &planned)?;

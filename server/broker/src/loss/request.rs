@@ -80,6 +80,7 @@ impl Losses {
             Ok(Err(NotServed::Failed(error) | NotServed::Removed(error))) => Err(error),
             Ok(Err(NotServed::NotLeader { .. })) | Err(CallError::NotSent { .. }) => Ok(None),
             Err(error @ CallError::Unanswered { .. }) => {
+                // The broker may still perform the discard, so no other replica may be asked.
                 Err(outcome_unknown(target, &format!("{error}; repeat the discard")))
             }
         }

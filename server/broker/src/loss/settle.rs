@@ -39,6 +39,8 @@ impl Losses {
             }
         }
         let store = self.replicas.store().clone();
+        // A running discard stores its receipt before it fills the holes, so that receipt would
+        // look void.
         let no_discard = self.reviewed.lock().await;
         let receipts = blocking(move || unsettled(&store)).await??;
         drop(no_discard);
@@ -55,6 +57,7 @@ impl Losses {
             let settled = self.router.route(self, &target, SettleLoss(offsets), deadline);
             Box::pin(settled).await.map_err(io::Error::other)?;
         }
+        // The receipt is updated last, so that a failure or a crash repeats the settlement.
         let state = self.replicas.store().state().clone();
         blocking(move || receipt.store(&state)).await?
     }

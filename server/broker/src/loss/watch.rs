@@ -57,6 +57,7 @@ impl Losses {
         if !self.is_running(group) {
             let patching = self.healer.lock().await;
             let passed = blocking(move || {
+                // The verdict predates the lock, and `pass_over` would also skip any newer hole.
                 if !replica.can_pass_over()? || replica.store.damage(group)? != replica.damage {
                     return Ok(false);
                 }

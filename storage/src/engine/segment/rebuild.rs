@@ -72,6 +72,7 @@ impl Rebuild for FileRebuild {
         if condition == Condition::Damaged {
             let mut payload = payload.to_vec();
             payload.resize(to_usize(header.payload_len.into()), 0);
+            // The inverted checksum keeps the payload invalid, while its header stays readable.
             let frame = FrameHeader { header, durable, payload_crc: !self.seed.checksum(&payload) };
             let end = self.buffer.len() + to_usize(frame.frame_bytes());
             self.buffer.extend_from_slice(&frame.encode(self.seed));
@@ -110,6 +111,7 @@ impl Rebuild for FileRebuild {
             engine.disk.rename(&engine.path(*segment), &engine.set_aside_path(*segment))?;
         }
         let sealed = SealedSegmentHandle::new(*segment, engine.path(*segment));
+        // A missing segment may have no slot, and the replacement fails without one.
         engine.slots_mut().entry(*segment).or_insert(SegmentSlot::Sealed(sealed));
         engine.install_replacement(*segment, &spare.path)
     }

@@ -58,6 +58,8 @@ impl FileSearch {
         }
         let found = search.find(HEADER_BYTES, |position, bytes| search.seed_at(position, bytes))?;
         Ok(found.map(|(position, seed)| {
+            // A segment overwrites a recycled file from its start, so a later frame may be a
+            // leftover.
             let is_first = position == HEADER_BYTES;
             let best = if is_first { Condition::Reconstructed } else { Condition::Unproven };
             Self { seed, best, ..search }
@@ -202,6 +204,7 @@ impl FileSearch {
         let Some(length) = prefix.last_chunk() else { return Ok(None) };
         let payload_len = u32::from_be_bytes(*length).saturating_add(BATCH_PREFIX_BYTES);
         let after = self.position + frame_bytes(payload_len);
+        // The next header confirms the batch's length under the file's seed, and supplies the term.
         let Some(FrameHeader { header: following, .. }) =
             self.header_at(after, self.next.next())?
         else {
@@ -230,7 +233,9 @@ impl FileSearch {
     fn seed_at(&self, position: u64, bytes: &[u8]) -> io::Result<Option<ChecksumSeed>> {
         let seed = ChecksumSeed::of_header(bytes);
         let Ok(frame) = FrameHeader::decode(bytes, seed) else { return Ok(None) };
+        // Each earlier entry takes at least a header, which bounds the index at this position.
         let earlier_max = (position - HEADER_BYTES) / to_u64(FRAME_HEADER_BYTES);
+        // Any header is valid under its derived seed, so the payload has to confirm that seed.
         let is_intact = (self.next..=self.next.plus(earlier_max))
             .contains(&frame.header.position.index)
             && frame.header.payload_len <= UNVERIFIED_BYTES_MAX

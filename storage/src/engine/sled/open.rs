@@ -29,6 +29,7 @@ impl Salvaged {
     /// Returns whether the logs will notice all that these rows lack.
     fn is_safe(self, counts: Option<Counts>, last_stop: LastStop) -> bool {
         let is_complete = counts.is_some_and(|it| self.writes >= it.durable);
+        // A log notices a missing entry, but a removed or replaced one that returns looks intact.
         let revives = self.has_rows && counts.is_none_or(|it| self.writes < it.last_rewrite);
         is_complete || (last_stop == LastStop::Clean && !revives)
     }
@@ -48,7 +49,9 @@ pub(super) fn open(
     let durable = counts.map_or(u64::from(restart.last_stop != LastStop::Unknown), |it| it.durable);
     let Checked { is_corrected, has_gap } = sled_file::correct_bits(dir)?;
     let original = dir.join(ORIGINAL_FILE);
+    // An existing copy stays, because an earlier start may have let sled erase messages.
     if has_gap && !original.exists() {
+        // The copy gets its name only when it is complete, because a salvage prefers it.
         let partial = original.with_extension("partial");
         let copied = fs::copy(dir.join(DATA_FILE), &partial);
         // A power cut leaves gaps too, so a lack of space must not prevent the start.
@@ -87,6 +90,7 @@ pub(super) fn open(
         seal::require_known(dir, seal, &reason)?;
     }
     let damage = format!("the database in entries/ is damaged ({reason})");
+    // An interrupted salvage may have left rows, which must not mix with those of this one.
     remove_dir_if_present(&new)?;
     let finding = salvage(source, dir, &new, cache_bytes).and_then(|salvaged| {
         if salvaged.is_safe(counts, restart.last_stop) {
@@ -134,6 +138,7 @@ fn salvage(
         source = unless_damaged(|| open(&scratch))?;
     }
     let mut writes = 0;
+    // A database that sled has cut at a gap can match its stamp and still lack durable writes.
     if let Some(source) = source
         && let Some((summary, true)) = unless_damaged(|| source.verify())?
         && (original.is_none() || Counts::read(dir)?.is_some_and(|it| summary.writes >= it.durable))
@@ -151,6 +156,7 @@ fn salvage(
     }
     remove_dir_if_present(&scratch)?;
     let (summary, _) = target.verify()?;
+    // This call stamps and flushes the rows, which must be durable before the caller's renames.
     CountedDatabase::new(new, target, summary, 0)?;
     seal::attach(new)?;
     Ok(Salvaged { writes, has_rows: summary.bytes > 0 })
@@ -173,6 +179,7 @@ fn apply(target: &Tables, write: Write<'_>) -> io::Result<()> {
         Write::Leaf { low, high, rows } => {
             let tree = rows.first().and_then(|(key, value)| tree_of(key, Some(value)));
             let Some(tree) = tree else { return Ok(()) };
+            // A leaf lists every row of its range, so any other row there has been deleted.
             for key in target.tree(tree).range(low..).keys() {
                 let key = key.map_err(from_sled)?;
                 if !high.is_empty() && *key >= *high {

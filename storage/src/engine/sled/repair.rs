@@ -28,6 +28,7 @@ fn next_intact(
         let row = engine.entries.range(key(group, rest.start, 0)..key(group, rest.end, 0)).next();
         let row = row.transpose().map_err(|error| engine.to_io_error(error))?;
         let Some((index, _)) = row.and_then(|(key, _)| parse_row_key(&key)) else { break };
+        // The range advances before the read, so that the loop passes over a damaged frame.
         rest.start = index.next();
         match engine.read_frame(group, index, FrameReadMode::Payload) {
             Ok(Some(DecodedFrame { header, payload, durable: claim })) => {

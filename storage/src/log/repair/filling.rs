@@ -44,9 +44,11 @@ impl Filling {
 
     /// Copies the present frames below `index`.
     pub(super) fn keep_below(&mut self, index: Index) -> io::Result<()> {
+        // An error counts as due, so that the loop returns it.
         let is_due =
             |found: &io::Result<Found>| found.as_ref().map_or(true, |it| it.index() < index);
         while let Some(found) = self.present.next_if(is_due).transpose()? {
+            // A frame inside a hole without a header contradicts the offsets before it.
             let is_rejected = self.hole_at(found.index()).is_some_and(|it| it.header.is_none());
             if found.index() >= self.next.0 && !is_rejected {
                 self.next = (found.index().next(), found.header.next_offset());
@@ -64,6 +66,7 @@ impl Filling {
         let run = self.runs.get(self.runs.partition_point(|run| run.entries.end <= index));
         let Some(hole) = run.filter(|run| run.entries.start <= index) else { return Ok(()) };
         let (next, offset) = self.next;
+        // The neighbors keep their offsets, so an entry must meet each adjacent one exactly.
         let fits = next <= index
             && offset <= header.base_offset
             && (next < index || offset == header.base_offset)

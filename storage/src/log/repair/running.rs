@@ -135,6 +135,7 @@ impl LogCore {
     }
 
     fn publish(&self, Survey { bounds, holes, .. }: Survey) {
+        // The lock keeps a purge or a truncation from outdating the holes after the check.
         let _rows = self.lock_rows();
         if self.check_unchanged(&bounds).is_ok() {
             self.shared.engine.reindex(bounds.id);
@@ -166,6 +167,7 @@ impl LogCore {
 
     /// Replaces a segment, and verifies the result.
     fn install(&self, mut filling: Filling) -> io::Result<()> {
+        // The copy and its sync precede the lock, which blocks appends.
         filling.complete()?;
         let bounds = filling.survey.bounds.clone();
         {

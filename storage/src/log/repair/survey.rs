@@ -84,6 +84,7 @@ impl Bounds {
         let is_damaged = |found: &io::Result<Found>| {
             found.as_ref().is_ok_and(|found| found.condition == Condition::Damaged)
         };
+        // The condition of a damaged frame does not show whether it is also unproven.
         let first = search(self.id.first)?.find(|found| !is_damaged(found)).transpose()?;
         if first.is_some_and(|first| first.condition == Condition::Unproven) {
             let last = search(self.id.first)?.try_fold(None, |_, found| found.map(Some))?;
@@ -128,6 +129,7 @@ impl Survey {
         {
             bounds.end = End::Open(end.first_kept());
         }
+        // The claims of the frames can prove that entries beyond the mark were durable.
         let claimed = frames.iter().filter_map(|frame| frame.claim).max().map(Index::next);
         let durable = match bounds.end {
             End::Open(durable) => Some(durable.max(claimed.unwrap_or_default())),
@@ -150,6 +152,7 @@ impl Survey {
             let index = frame.header.position.index;
             let (next, _) = survey.next();
             let is_whole = index == next && frame.condition != Condition::Damaged;
+            // A crash can tear entries that were never durable, so a defect there is not damage.
             let is_torn = !is_whole && !has_lost_end && durable.is_some_and(|it| next >= it);
             if is_torn || limit.is_some_and(|(end, _)| index >= end) {
                 break;
@@ -171,6 +174,7 @@ impl Survey {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, message));
             }
             (_, Some(durable)) if from < durable || has_lost_end => {
+                // A lost end counts as at least one entry, even if none is known to be durable.
                 survey.tail = Some(LostTail { from, offset, durable: durable.max(from.next()) });
             }
             _ => {}
@@ -185,6 +189,7 @@ impl Survey {
         if header.base_offset < offset || (index == next && header.base_offset > offset) {
             return;
         }
+        // This step comes first, because a hole takes its terms from the confirmed positions.
         self.confirm(header.position);
         if index > next {
             self.add_hole(next..index, offset..header.base_offset, None);

@@ -60,6 +60,8 @@ impl UnopenedLog<'_> {
                 rewrites.push(survey);
             }
         }
+        // The note comes first, because a rewritten segment is no longer rejected, and the next
+        // examination would skip its holes if it is sealed.
         self.save_note(&DamageNote::new(&damage.holes, note.passed))?;
         for survey in rewrites {
             self.finish(self.begin(survey)?)?;
@@ -121,6 +123,7 @@ impl UnopenedLog<'_> {
     }
 
     pub(super) fn begin(self, survey: Survey) -> io::Result<Filling> {
+        // The new file may not show how far the log reached, so the durable mark must.
         if matches!(survey.bounds.end, End::Open(_)) {
             self.expect_entries(survey.tail.map_or(survey.next().0, |tail| tail.durable))?;
         }
@@ -150,6 +153,7 @@ impl UnopenedLog<'_> {
 
     /// Seals the segments that have holes, because a log does not scan a sealed segment to open it.
     pub(super) fn pass_over(self, passed: Vec<Range<Index>>) -> io::Result<()> {
+        // The note precedes the rows, because an open log surveys only the noted segments at first.
         self.save_note(&DamageNote { passed, ..self.note()? })?;
         let surveys = self.layout()?.segments.into_iter().filter_map(|(_, survey)| survey);
         for survey in surveys.filter(|survey| !survey.holes.is_empty()) {
@@ -178,8 +182,11 @@ impl UnopenedLog<'_> {
         let state = &self.shared.state;
         // The commit position may be among the lost entries, whose indexes are used again.
         state.delete(Table::Committed, &group_key(self.group))?;
+        // The layout ignores a recorded end that does not match the durable mark.
         self.expect_entries(tail.durable)?;
         store_note(state, self.group, Note::SkippedTo, Some(&position))?;
+        // This note comes last, because it turns the tail into a hole, and a repeated call then
+        // returns early.
         store_note(state, self.group, Note::ClosedAt, Some(&end))
     }
 
@@ -198,6 +205,7 @@ impl UnopenedLog<'_> {
                 state.delete(Table::Catalogue, &row_key(self.group, id.first))?;
                 continue;
             }
+            // A sealed row would keep the old end, and make a hole of the removed entries.
             self.put_row(id.first, &SegmentRow::Created { base_offset })?;
             let mut filling = Filling::begin(engine, bounds.survey(engine)?)?;
             filling.end = from;

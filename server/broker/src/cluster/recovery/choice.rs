@@ -80,6 +80,7 @@ impl Inspection {
     /// Returns whether this replica may have an intact entry that is damaged in `other`.
     fn may_heal(&self, other: &Self) -> bool {
         if !other.is_verified || !self.is_verified {
+            // The holes are not fully known, so any fault may be one that this replica can heal.
             return other.fault.is_some();
         }
         other.holes.iter().any(|hole| {

@@ -42,6 +42,7 @@ impl Serve<RecreateCoordinators> for Cluster {
             self.confirm_leadership(deadline).await?;
             let image = self.image();
             let all = image.coordinators().map(|(_, placement)| placement.group);
+            // A recreated coordinator has a new group, so a repeated call does not empty it again.
             let groups: Vec<GroupId> = all.filter(|group| old.contains(group)).collect();
             if groups.is_empty() {
                 return Ok(ChangeResult { revision: image.revision(), groups, created: None });

@@ -204,6 +204,7 @@ pub fn rejoin_metadata(store: &Store, number: u64) -> io::Result<()> {
     // An initial member with an empty log would bootstrap the group again.
     Identity { founders: Vec::new(), ..read_identity(store)? }.write(store.state())?;
     store.remove(METADATA_GROUP)?;
+    // The halt is cleared last, so that a crash cannot leave the diverged log without it.
     Halt::clear(store.state())
 }
 

@@ -33,6 +33,7 @@ pub(super) struct Contents {
 
 impl Contents {
     pub(super) fn read(store: &Store) -> io::Result<Self> {
+        // An interrupted recovery may have removed the log without creating the new one.
         finish_replacement(store)?;
         let mut contents = Self::default();
         // This repairs the headers that the files can reconstruct.
@@ -47,6 +48,7 @@ impl Contents {
         };
         contents.restore_checkpoint(store)?;
         let entries = intact_entries(store, contents.next_index())?;
+        // The read may have found further holes, in sealed segments.
         let damage = store.damage(METADATA_GROUP)?;
         if !damage.holes.is_empty() || damage.tail.is_some() {
             contents.damage = Some(damage.to_string());
@@ -58,6 +60,7 @@ impl Contents {
             let command = (entry.header.kind == EntryKind::Command).then_some(entry.payload);
             contents.add(entry.header.position, command)?;
         }
+        // The loop has not accounted for the lost entries after the last intact one.
         let last = store.outline(METADATA_GROUP)?.last().filter(|it| it.term >= contents.term);
         let ends = damage.holes.iter().map(|hole| hole.entries.end);
         let ends = ends.chain(damage.tail.iter().map(|tail| tail.from.next()));
@@ -153,10 +156,12 @@ impl Replacement {
     /// [`finish_replacement`] can continue after a crash.
     pub(super) fn install(&self, store: &Store, image: &Image) -> io::Result<()> {
         let state = store.state();
+        // An interrupted attempt may have left more chunks than this image overwrites.
         delete_image(state)?;
         for (number, chunk) in (0_u32..).zip(image.encode().chunks(CHUNK_BYTES)) {
             state.put(Table::Node, &[IMAGE_PREFIX, &number.to_be_bytes()].concat(), chunk)?;
         }
+        // The state store keeps the order of writes, so this row implies all chunks.
         state.put(Table::Node, REPLACEMENT_KEY, &codec::encode(self))?;
         state.durable_flush()?;
         finish_replacement(store)
@@ -177,6 +182,7 @@ pub(crate) fn finish_replacement(store: &Store) -> io::Result<()> {
         image.collect(),
     )?;
     Halt::clear(state)?;
+    // The row goes before the image, or a crash could repeat the replacement with a partial image.
     state.delete(Table::Node, REPLACEMENT_KEY)?;
     delete_image(state)?;
     state.durable_flush()

@@ -103,6 +103,7 @@ impl Cluster {
             findings.cases.insert(placement.group, case);
         }
         let inspector = Inspector { cluster: self, image, status: &status, deadline };
+        // The first pass verifies no log. It shows which groups need the slow second pass.
         findings.inspect(scope, &inspector, |_| true, Instant::now()).await;
         let verify_until = Instant::now() + remaining() / 2;
         findings.inspect(scope, &inspector, Case::needs_verification, verify_until).await;

@@ -99,6 +99,8 @@ impl Tracker {
 
     /// Returns the crossings. `still_open` has the transactions that are known to be open now.
     pub(super) fn finish(mut self, still_open: &[Unfinished]) -> Vec<Crossing> {
+        // A transaction that began in a hole may have no intact entry, but still needs an
+        // admission.
         for open in still_open {
             self.resume(open.producer, u64::MAX, open.is_copied);
         }

@@ -80,6 +80,7 @@ impl DamagedReplica {
             let earlier = run.parts.drain(..).map(|part| part.offsets);
             let mut offsets = merged(earlier.chain(hole.packed).chain([own]));
             if offsets.is_empty() {
+                // Entries without offsets still need a part, by which the loss is named.
                 offsets.push(offset..offset);
             }
             run.parts = offsets.into_iter().map(|offsets| LostPart { offsets }).collect();
@@ -97,6 +98,8 @@ impl DamagedReplica {
             let (before, after) = self.states_around(&hole.entries)?;
             let end = after.as_ref().map_or(u64::MAX, |it| it.next_index.get());
             let entries = before.next_index.get()..end;
+            // Unselected holes are surveyed too, because a transaction may have ended in any of
+            // them.
             let within = holes.extract_if(.., |it| entries.contains(&it.entries.start)).collect();
             let mut survey = Survey::new(&before, within)?;
             self.visit(entries, |entry| survey.follow(entry))?;
@@ -145,6 +148,7 @@ impl DamagedReplica {
             let hole = holes.iter_mut().find(|hole| hole.entries.contains(&at));
             hole.map(|hole| hole.fixed.insert(at, entry)).is_some()
         };
+        // The blank entry reserves the place of the index, and stays if none can be rebuilt.
         let is_lost = set_entry(&mut holes, (EntryKind::Blank, Bytes::new()));
         let mut index = self.packs.as_deref().cloned();
         if index.is_none() && is_lost {

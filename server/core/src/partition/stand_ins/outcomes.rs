@@ -57,10 +57,12 @@ fn fate(crossing: &Crossing, holes_end: u64, evidence: &Evidence) -> Fate {
     if let Some(marker) = evidence.aborted.get(&last_batch) {
         return if *marker < holes_end { Fate::Ended(Some(Abort)) } else { Fate::Continues };
     }
+    // No abort is indexed, so a marker in holes that the index covers can only be a commit.
     let decision = (evidence.indexed_below >= holes_end).then_some(Commit);
     match end {
         _ if has_ended => Fate::Ended(decision),
         _ if is_open == Some(true) => Fate::Continues,
+        // The index would list the earlier batch if this abort belonged to the same transaction.
         Some(End::Marker(Abort, at)) if at < evidence.indexed_below => Fate::Ended(Some(Commit)),
         None | Some(End::Marker(Abort, _)) => Fate::MayHaveCommitted,
         // The source of a copy has committed all its transactions.
@@ -97,6 +99,7 @@ pub(super) fn decide(crossings: &[Crossing], evidence: &Evidence, holes: &mut [F
             *fate = Fate::Continues;
         }
     }
+    // Room is limited, so proven ends go first, and ties go to the holes that end earliest.
     others.sort_by_key(|(it, fate)| (!matches!(fate, Fate::Ended(_)), it.holes.end));
     for (crossing, fate) in others {
         fill(crossing, fate, evidence, holes);
@@ -107,6 +110,8 @@ fn may_have_ended(crossing: &Crossing, holes: &[Filling]) -> bool {
     if crossing.after.is_none_or(|it| it.is_copied) {
         return holes.iter().any(|hole| hole.is_tail() || hole.may_have_marker(0));
     }
+    // The later entries need a new admission, so the holes must also fit a command after the
+    // marker.
     let mut after_marker = holes.iter().skip_while(|hole| !hole.may_have_marker(0)).skip(1);
     holes.iter().any(|hole| hole.may_have_marker(1))
         || after_marker.any(|hole| hole.may_have(EntryKind::Command))
@@ -139,6 +144,8 @@ fn fill(crossing: &Crossing, fate: Fate, evidence: &Evidence, holes: &mut [Filli
     let is_complete = match at.and_then(|at| holes.get_mut(at..)) {
         Some(rest) => {
             if let Some(hole) = rest.first_mut() {
+                // An unknown decision becomes an abort, because a commit could expose aborted
+                // records.
                 hole.markers.push((before.producer, decision.unwrap_or(Abort)));
             }
             admit(crossing, evidence, rest)

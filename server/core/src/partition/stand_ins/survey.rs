@@ -107,6 +107,7 @@ impl Survey {
     /// Puts the membership that must hold after these entries into a hole, unless it is intact.
     pub(super) fn restore_membership(&mut self, expected: &Bytes) {
         let (last, holes_before) = &self.membership;
+        // The last intact membership would override a stand-in in an earlier hole.
         let mut later = self.holes.iter_mut().skip(*holes_before);
         let hole = later.find(|hole| last != expected && hole.may_have(EntryKind::Membership));
         if let Some(hole) = hole {
@@ -126,6 +127,7 @@ impl Survey {
         if let Some(after) = after {
             self.pass_holes(after.next_index.get(), after.next_offset.get());
         }
+        // Open transactions also cross the holes that no intact entry follows.
         self.tracker.holes = self.holes.len();
         let crossings = self.tracker.finish(still_open.as_deref().unwrap_or_default());
         // The state store keeps the order of writes, so a row implies all earlier ones.

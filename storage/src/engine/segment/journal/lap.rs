@@ -53,6 +53,7 @@ impl Lap {
         let mut end = position;
         while let Some(rest) = journal.get_mut(to_usize(position)..).filter(|it| !it.is_empty()) {
             let mut found = Record::read(rest, header);
+            // A repair is tried only where a record must begin. Other pages may lie inside one.
             if found.is_none() && position == end {
                 if correct_bit(rest, header) {
                     lap.repaired = Some(format!("the record at byte {position} has a flipped bit"));
@@ -70,6 +71,7 @@ impl Lap {
             }
         }
 
+        // A failed write uses up its number, so only the records named as durable must exist.
         let ends = lap.records.iter().map(|record| record.durable_end).chain([mark.durable_end]);
         for number in ends.filter_map(|end| end.checked_sub(1)) {
             let describe = || format!("record {number} of lap {} is not intact", header.lap);
@@ -82,6 +84,7 @@ impl Lap {
         let len = to_u64(journal.len());
         if len < mark.file_bytes.max(PAGE_BYTES) {
             let next = journal.get(to_usize(end)..).and_then(RecordPrefix::read);
+            // If the bytes after the last record are not of this lap, the lap ended before the cut.
             let has_all = next.is_some_and(|next| next.lap != header.lap);
             let verdict = if has_all { &mut lap.repaired } else { &mut lap.loss };
             *verdict = Some(format!("it is truncated at byte {len}"));

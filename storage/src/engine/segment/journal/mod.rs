@@ -152,6 +152,7 @@ impl Journal {
             // The record's checksum reveals a failure.
             drop(self.disk.open(&path_of(segment)).and_then(|file| file.read_at(position, buffer)));
         };
+        // A new store has no journal, and a crash during its creation leaves one without a header.
         let is_unused = restart.last_stop == LastStop::Unknown
             && content.iter().skip(to_usize(RECORDS_POSITION)).all(|byte| *byte == 0);
         let mut lap = match header {
@@ -163,6 +164,7 @@ impl Journal {
         let has_gaps = lap.loss.is_some();
         let finding =
             match lap.loss.as_ref().or(lap.repaired.as_ref()).map(|it| corrupt_journal(it)) {
+                // A clean stop has synced every segment, so only another stop can lose writes here.
                 Some(damage) if has_gaps && restart.last_stop != LastStop::Clean => {
                     Some(restart.accept(&damage.to_string())?)
                 }
@@ -195,6 +197,7 @@ impl Journal {
         let mut state = self.state.lock();
         state.lap = header.map_or(0, |header| header.lap);
         state.file = Some(file);
+        // A new lap invalidates the records, so it begins only after the segments are synced.
         state.next_lap(self.size.file_bytes)?;
         Ok(finding)
     }
@@ -434,6 +437,7 @@ impl State {
         let write =
             |position, bytes: &[u8]| file.write_all_at(position, &mut [IoSlice::new(bytes)]);
         write(JournalHeader::position(header.lap), &header.encode())?;
+        // The headers are synced one at a time, so that a power cut cannot tear both.
         file.sync_data()?;
         write(JournalHeader::position(self.lap), &header.encode())?;
         write(Mark::POSITION, &Mark { file_bytes: self.file_bytes, durable_end: 0 }.encode(salt))?;
