@@ -131,6 +131,11 @@ impl Replica {
         self.floor.max(doubted).filter(|floor| self.log.state().last < Some(*floor))
     }
 
+    /// Returns the unreached floor without the part that a doubt adds.
+    pub(crate) fn unreached_stored_floor(&self) -> Option<Position> {
+        self.floor.filter(|floor| self.log.state().last < Some(*floor))
+    }
+
     pub(crate) fn set_doubted(&self, floor: Option<Position>) {
         *self.doubted.lock().expect(UNPOISONED) = floor;
     }

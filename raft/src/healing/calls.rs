@@ -74,7 +74,8 @@ async fn report(store: &Store, id: GroupId, group: Option<Group>) -> io::Result<
         Running {
             voters: voters.contains(&group.member().node).then_some(voters.len()),
             leads_in: last_term.filter(|term| group.role() == Role::Leading { term: *term }),
-            floor: group.inner.replica.unreached_floor(),
+            // A doubt may wait for the replica that asks, so it must not keep that one closed.
+            floor: group.inner.replica.unreached_stored_floor(),
             has_accepted_loss: skipped_to.is_some() && skipped_to == outline.last(),
         }
     });
@@ -92,6 +93,9 @@ pub(super) async fn read_local(
     blocking(move || store.read_intact(id, range.start..end, REPLY_BYTES_MAX)).await
 }
 
+/// The reply of a node that cannot read its log, or does not know the request.
+pub(super) struct Rejected;
+
 /// Another replica of a group.
 pub(super) struct Peer<'a> {
     pub(super) transport: &'a Transport,
@@ -101,12 +105,18 @@ pub(super) struct Peer<'a> {
 
 impl Peer<'_> {
     pub(super) async fn report(&self) -> Option<Report> {
-        self.call(&Request::Report).await.map(|(report, _)| report)
+        self.request_report().await?.ok()
+    }
+
+    /// Returns `None` if the node does not reply.
+    pub(super) async fn request_report(&self) -> Option<Result<Report, Rejected>> {
+        let reply = self.send(&Request::Report).await?;
+        Some(self.decode(reply).map(|(report, _)| report).ok_or(Rejected))
     }
 
     pub(super) async fn read(&self, range: Range<Index>) -> Option<Vec<StoredEntry>> {
         let (headers, mut payloads): (Vec<Header>, _) =
-            self.call(&Request::Entries(range.clone())).await?;
+            self.decode(self.send(&Request::Entries(range.clone())).await?)?;
         let to_entry = |header: Header| {
             let len = usize::try_from(header.payload_len).ok()?;
             let is_valid = len <= payloads.len() && range.contains(&header.position.index);
@@ -115,15 +125,18 @@ impl Peer<'_> {
         headers.into_iter().map(to_entry).collect()
     }
 
-    /// Returns the head of the reply and its payloads. A plain rejection, as from an earlier
-    /// release, begins with a length that exceeds it.
-    async fn call<T: DeserializeOwned>(&self, request: &Request) -> Option<(T, Bytes)> {
+    async fn send(&self, request: &Request) -> Option<Bytes> {
         let Self { transport, node, group } = *self;
         let body = vec![codec::encode(request).into()];
         let deadline = Instant::now() + TIMEOUT;
         let class = ConnectionClass::CatchUp;
-        let mut reply =
-            transport.call(node, class, RpcKind::HEAL, group, body, deadline).await.ok()?;
+        transport.call(node, class, RpcKind::HEAL, group, body, deadline).await.ok()
+    }
+
+    /// Returns the head of a reply and its payloads. A plain rejection, as from an earlier
+    /// release, begins with a length that exceeds it.
+    fn decode<T: DeserializeOwned>(&self, mut reply: Bytes) -> Option<(T, Bytes)> {
+        let Self { node, group, .. } = *self;
         let len = usize::try_from(reply.try_get_u32().ok()?).ok()?;
         let (head, _) = decode_reply(reply.get(..len)?).ok()?;
         let head =

@@ -4,11 +4,11 @@
 //! ahead of the log. Both are normal after a power cut, so the log opens. The replica still votes
 //! for no log below those entries, including its own, while another voter may have them.
 //!
-//! | the other voters | floor |
+//! | condition | the floor is at most |
 //! |---|---|
-//! | all have responded | the last of the entries that any of them has |
-//! | one is silent, for less than [`WAIT_MAX`] | the last of the entries |
-//! | one is silent for longer | the last entry that a majority is known to have synced |
+//! | always | the last of the entries |
+//! | all other voters have reported | the most recent of their logs |
+//! | a majority has been reachable for [`WAIT_MAX`] | the last entry that a majority has synced |
 
 use super::calls::Peer;
 use crate::group::handle::Group;
@@ -47,28 +47,30 @@ impl Doubt {
     }
 
     /// Implements the table in the module documentation. `ends` has the last entries of the other
-    /// voters, unless one is silent.
+    /// voters, if all have reported.
     fn floor(self, ends: Option<&[Option<Position>]>, waited: Duration) -> Option<Position> {
-        match ends {
-            Some(ends) => Some(self.last).min(ends.iter().copied().max().flatten()),
-            None if waited < WAIT_MAX => Some(self.last),
-            None => self.synced,
-        }
+        let wanted = if waited < WAIT_MAX { Some(self.last) } else { self.synced };
+        ends.map_or(wanted, |ends| wanted.min(ends.iter().copied().max().flatten()))
     }
 
     /// Lowers the replica's floor as the other voters respond, until its log has reached it.
     pub(crate) async fn resolve(self, group: Group) {
         let replica = &group.inner.replica;
-        let started_at = Instant::now();
+        let mut started_at = Instant::now();
         let mut pause = PAUSE_MIN;
         let mut floor = Some(self.last);
         while replica.log.state().last < floor {
-            let ends = ends_of_other_voters(&group).await;
-            let lowered = floor.min(self.floor(ends.as_deref(), started_at.elapsed()));
-            if ends.is_none() && lowered < floor && replica.log.state().last < floor {
+            let (ends, has_majority) = ask_other_voters(&group).await;
+            // A node that starts long before the others must not use up the wait alone.
+            if !has_majority {
+                started_at = Instant::now();
+            }
+            let waited = started_at.elapsed();
+            let lowered = floor.min(self.floor(ends.as_deref(), waited));
+            if waited >= WAIT_MAX && lowered < floor && replica.log.state().last < floor {
                 tracing::warn!(
                     "{}: continuing without the entries up to {}, which a crash has torn or lost; \
-                     a replica that may have them has not responded for {WAIT_MAX:?}",
+                     no replica has provided them within {WAIT_MAX:?}",
                     group.name(),
                     self.last.index
                 );
@@ -82,15 +84,19 @@ impl Doubt {
     }
 }
 
-async fn ends_of_other_voters(group: &Group) -> Option<Vec<Option<Position>>> {
+/// Returns the last entries of the other voters if all report, and whether a majority is reachable.
+async fn ask_other_voters(group: &Group) -> (Option<Vec<Option<Position>>>, bool) {
     let (voters, _) = group.members();
-    let others = voters.into_iter().filter(|node| *node != group.member().node);
-    let ends = others.map(|node| async move {
+    let others = voters.iter().copied().filter(|node| *node != group.member().node);
+    let replies = join_all(others.map(|node| async move {
         let peer = Peer { transport: &group.inner.transport, node, group: group.id() };
-        let report = timeout(REPORT_TIMEOUT, peer.report()).await.ok()??;
-        Some(report.outline.last())
-    });
-    join_all(ends).await.into_iter().collect()
+        timeout(REPORT_TIMEOUT, peer.request_report()).await.ok()?
+    }))
+    .await;
+    // An earlier release replies without a report, but it votes.
+    let has_majority = 2 * (1 + replies.iter().flatten().count()) > voters.len();
+    let ends = replies.into_iter().map(|reply| Some(reply?.ok()?.outline.last()));
+    (ends.collect(), has_majority)
 }
 
 #[cfg(test)]
@@ -105,7 +111,10 @@ mod tests {
             (Some(7), Some(vec![]), Duration::ZERO, None),
             (Some(7), Some(vec![Some(5), None]), Duration::ZERO, Some(5)),
             (None, Some(vec![Some(5), Some(8)]), Duration::ZERO, Some(8)),
-            (None, Some(vec![Some(5), Some(12)]), WAIT_MAX, Some(9)),
+            (None, Some(vec![Some(5), Some(12)]), Duration::ZERO, Some(9)),
+            // The voter that has the entries is stopped, or it would have been elected.
+            (None, Some(vec![Some(5), Some(12)]), WAIT_MAX, None),
+            (Some(7), Some(vec![Some(5), Some(12)]), WAIT_MAX, Some(7)),
             (None, None, Duration::ZERO, Some(9)),
             (None, None, WAIT_MAX, None),
             (Some(7), None, WAIT_MAX, Some(7)),
