@@ -53,9 +53,10 @@ pub(super) fn open(
     if has_gap && !original.exists() {
         // The copy gets its name only when it is complete, because a salvage prefers it.
         let partial = original.with_extension("partial");
-        let copied = fs::copy(dir.join(DATA_FILE), &partial);
+        let copied = fs::copy(dir.join(DATA_FILE), &partial)
+            .and_then(|_| fs::File::open(&partial)?.sync_all());
         // A power cut leaves gaps too, so a lack of space must not prevent the start.
-        if let Err(error) = copied.and_then(|_| fs::rename(&partial, &original)) {
+        if let Err(error) = copied.and_then(|()| fs::rename(&partial, &original)) {
             tracing::warn!(%error, "cannot copy entries/db before its recovery");
             drop(fs::remove_file(partial));
         }
