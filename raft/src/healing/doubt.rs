@@ -49,8 +49,8 @@ impl Doubt {
     /// Implements the table in the module documentation. `ends` has the last entries of the other
     /// voters, if all have reported.
     fn floor(self, ends: Option<&[Option<Position>]>, waited: Duration) -> Option<Position> {
-        let wanted = if waited < WAIT_MAX { Some(self.last) } else { self.synced };
-        ends.map_or(wanted, |ends| wanted.min(ends.iter().copied().max().flatten()))
+        let floor = if waited < WAIT_MAX { Some(self.last) } else { self.synced };
+        ends.map_or(floor, |ends| floor.min(ends.iter().copied().max().flatten()))
     }
 
     /// Lowers the replica's floor as the other voters respond, until its log has reached it.
