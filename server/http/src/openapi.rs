@@ -36,10 +36,10 @@ fn type_nested_schemas(value: &mut Value) {
         match (key.as_str(), nested) {
             ("schema" | "items" | "additionalProperties", schema) => type_schema(schema),
             ("schemas" | "properties", Value::Object(all)) => {
-                all.values_mut().for_each(type_schema)
+                all.values_mut().for_each(type_schema);
             }
             ("oneOf" | "anyOf" | "allOf", Value::Array(all)) => {
-                all.iter_mut().for_each(type_schema)
+                all.iter_mut().for_each(type_schema);
             }
             ("example" | "examples", _) => {}
             (_, other) => type_nested_schemas(other),

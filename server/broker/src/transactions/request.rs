@@ -122,11 +122,11 @@ impl Transactions {
     /// Returns the receipt of an earlier attempt of a request that is no longer valid. If there is
     /// none, no attempt that has begun will commit.
     #[doc(hidden)]
-    pub fn find_receipt<'a>(
-        self: &'a Arc<Self>,
+    pub fn find_receipt(
+        self: &Arc<Self>,
         key: RequestKey,
         deadline: Instant,
-    ) -> BoxFuture<'a, Result<Option<TransactionReceipt>, Error>> {
+    ) -> BoxFuture<'_, Result<Option<TransactionReceipt>, Error>> {
         Box::pin(async move {
             self.check_enabled()?;
             let (target, reply) = self.begin(Some(key), Vec::new(), deadline).await?;
