@@ -439,7 +439,8 @@ impl Node {
         let raft = RaftHandle::new(raft);
         let group = self.new_group(&spec, raft, replica, lost_entries, is_new, closing);
         registry.groups.write().expect(UNPOISONED).insert(id, group.clone());
-        let supervisor = supervise(Arc::clone(&group.inner), spec.voters, is_new, doubt);
+        let resolving = doubt.map(|doubt| doubt.resolve(group.clone()).boxed());
+        let supervisor = supervise(Arc::clone(&group.inner), spec.voters, is_new, resolving);
         task.start(Arc::clone(&self.inner.counters), tasks.track_future(supervisor));
         Ok(group)
     }

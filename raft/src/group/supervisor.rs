@@ -1,15 +1,13 @@
 //! The supervisor of each group. It watches openraft's state, publishes the role, purges the
 //! log, bootstraps a new group, and detects when the core stops.
 
-use super::handle::Group;
 use super::incomplete::hand_over_continually;
 use super::purger::purge_continually;
 use super::state::Inner;
 use crate::adapter::config::Types;
-use crate::healing::Doubt;
 use crate::role::RoleEvent;
 use crate::{Member, NodeId, NotAppended, Role};
-use futures::future::{Fuse, FutureExt};
+use futures::future::{BoxFuture, Fuse, FutureExt};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
@@ -29,22 +27,19 @@ const ELECTION_RETRY_DELAY: Duration = Duration::from_millis(25);
 const FAR_FUTURE: Duration = Duration::from_hours(24);
 
 /// Runs until the group closes or its core stops. If `voters_are_common` was set, a new group
-/// already has its initial membership.
+/// already has its initial membership. `resolving` settles a doubt about the end of the log.
 pub(crate) async fn supervise(
     group: Arc<Inner>,
     voters: Vec<NodeId>,
     is_new: bool,
-    doubt: Option<Doubt>,
+    resolving: Option<BoxFuture<'static, ()>>,
 ) {
     let mut metrics = group.raft.server_metrics();
     let mut watermarks = group.replica.watermark.subscribe();
     let mut bootstrap_at = bootstrap_or_defer(&group, &voters, is_new).await;
     let mut purging = Box::pin(purge_continually(&group));
     let mut handing_over = Box::pin(hand_over_continually(&group));
-    let mut resolving = match doubt {
-        Some(doubt) => doubt.resolve(Group { inner: Arc::clone(&group) }).boxed().fuse(),
-        None => Fuse::terminated(),
-    };
+    let mut resolving = resolving.map_or_else(Fuse::terminated, FutureExt::fuse);
     let mut first_election =
         (is_new && voters.first() == Some(&group.node)).then(FirstElection::new);
     loop {
