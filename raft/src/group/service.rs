@@ -8,7 +8,7 @@ use super::supervisor::apply_event;
 use crate::NodeId;
 use crate::adapter::append::{catch_up_bytes, has_produced_records, promotes, request_bytes};
 use crate::adapter::codec::{self, RpcKind};
-use crate::adapter::config::{Types, Vote, position};
+use crate::adapter::config::{LogId, Types, Vote, log_id, position};
 use crate::adapter::full_followers::DISK_FULL;
 use crate::adapter::log_store::blocking;
 use crate::adapter::messages::{
@@ -72,7 +72,11 @@ pub(crate) async fn serve(
             if validator.is_from_non_member(&request.vote) {
                 return reject_non_member();
             }
-            with_group_name(group, validator.check_append(&request))?;
+            if let Err(violation) = validator.check_append(&request) {
+                let entries = request.entries.iter().map(|entry| entry.log_id);
+                let log_ids = entries.chain(request.prev_log_id).chain(request.leader_commit);
+                return refuse(group, violation, validator.divergence(&request.vote, log_ids));
+            }
             if group.unfit.is_stalled(group.node) {
                 follow_while_stalled(group, from, Term::new(request.vote.leader_id().term));
                 // Requests would pile up in front of the core, and fill the connection.
@@ -125,7 +129,10 @@ pub(crate) async fn serve(
             if validator.is_from_non_member(&marker.vote) {
                 return reject_non_member();
             }
-            with_group_name(group, validator.check_marker(&marker))?;
+            if let Err(violation) = validator.check_marker(&marker) {
+                let at = marker.checkpoint.at.map(log_id);
+                return refuse(group, violation, validator.divergence(&marker.vote, at));
+            }
             if !upper_layer.accepts_snapshot(group.id, &marker.checkpoint.machine) {
                 return Ok(reject("the snapshot does not continue the history of this replica"));
             }
@@ -252,6 +259,14 @@ fn with_group_name<T>(
 ) -> Result<T, ProtocolViolation> {
     result
         .map_err(|ProtocolViolation(reason)| ProtocolViolation(format!("{}: {reason}", group.name)))
+}
+
+/// Closes the connection, unless the leader merely lacks an entry that is committed here. All
+/// groups share that connection, and the leader would repeat its message for ever.
+fn refuse(group: &Inner, violation: ProtocolViolation, divergence: Option<LogId>) -> HandlerResult {
+    let Some(committed) = divergence else { return with_group_name(group, Err(violation)) };
+    group.loss.record_divergence(&group.log, &group.name, position(&committed));
+    Ok(reject(violation.0))
 }
 
 fn encode_result<T: Serialize>(result: Result<T, impl Display>) -> Vec<Bytes> {
