@@ -5,7 +5,6 @@ use super::guard::MessageValidator;
 use super::incomplete::report_gap;
 use super::state::{GroupHealth, Inner};
 use super::supervisor::apply_event;
-use crate::NodeId;
 use crate::adapter::append::{catch_up_bytes, has_produced_records, promotes, request_bytes};
 use crate::adapter::codec::{self, RpcKind};
 use crate::adapter::config::{LogId, Types, Vote, log_id, position};
@@ -17,6 +16,7 @@ use crate::adapter::messages::{
 use crate::adapter::promotion::{DISK_LOW, fits_learner};
 use crate::role::RoleEvent;
 use crate::transport::{Handler, HandlerResult, ProtocolViolation};
+use crate::{Member, NodeId};
 use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
 use serde::Serialize;
@@ -75,10 +75,15 @@ pub(crate) async fn serve(
             if let Err(violation) = validator.check_append(&request) {
                 let entries = request.entries.iter().map(|entry| entry.log_id);
                 let log_ids = entries.chain(request.prev_log_id).chain(request.leader_commit);
-                return refuse(group, violation, validator.divergence(&request.vote, log_ids));
+                return refuse(
+                    group,
+                    &request.vote,
+                    violation,
+                    validator.divergence(&request.vote, log_ids),
+                );
             }
             if group.unfit.is_stalled(group.node) {
-                follow_while_stalled(group, from, Term::new(request.vote.leader_id().term));
+                publish_leader(group, from, Term::new(request.vote.leader_id().term));
                 // Requests would pile up in front of the core, and fill the connection.
                 if group.replica.is_saving_vote.load(Ordering::Relaxed) {
                     return Ok(reject(STALLED));
@@ -131,7 +136,12 @@ pub(crate) async fn serve(
             }
             if let Err(violation) = validator.check_marker(&marker) {
                 let at = marker.checkpoint.at.map(log_id);
-                return refuse(group, violation, validator.divergence(&marker.vote, at));
+                return refuse(
+                    group,
+                    &marker.vote,
+                    violation,
+                    validator.divergence(&marker.vote, at),
+                );
             }
             if !upper_layer.accepts_snapshot(group.id, &marker.checkpoint.machine) {
                 return Ok(reject("the snapshot does not continue the history of this replica"));
@@ -171,8 +181,8 @@ pub(crate) async fn serve(
 
 /// Publishes the leader of `term` ahead of the core, which reports nothing until it has stored that
 /// leader's vote. This node would otherwise direct clients to the former leader, often itself, for
-/// as long as its disk stalls.
-fn follow_while_stalled(group: &Inner, leader: NodeId, term: Term) {
+/// as long as its disk stalls or its log diverges.
+fn publish_leader(group: &Inner, leader: NodeId, term: Term) {
     let is_running = !group.closing.is_cancelled() && group.health() == GroupHealth::Running;
     if is_running && term >= group.role.borrow().term() {
         apply_event(group, RoleEvent::BecameFollower { term, leader: Some(leader) });
@@ -263,9 +273,16 @@ fn with_group_name<T>(
 
 /// Closes the connection, unless the leader merely lacks an entry that is committed here. All
 /// groups share that connection, and the leader would repeat its message for ever.
-fn refuse(group: &Inner, violation: ProtocolViolation, divergence: Option<LogId>) -> HandlerResult {
+fn refuse(
+    group: &Inner,
+    vote: &Vote,
+    violation: ProtocolViolation,
+    divergence: Option<LogId>,
+) -> HandlerResult {
     let Some(committed) = divergence else { return with_group_name(group, Err(violation)) };
     group.loss.record_divergence(&group.log, &group.name, position(&committed));
+    let leader = vote.leader_id();
+    publish_leader(group, Member::from_raft_id(leader.voted_for).node, Term::new(leader.term));
     Ok(reject(violation.0))
 }
 

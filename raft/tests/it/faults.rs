@@ -101,6 +101,7 @@ async fn a_replica_keeps_and_reports_a_committed_entry_that_the_leader_has_lost(
     let mut cluster = Cluster::three_nodes().await;
     cluster.produce(1, &["lost"]).await;
     cluster.wait_replicated(1).await;
+    let lost_in = cluster.group(NodeId(3), 1).role().term();
     cluster.stop_all().await;
     let majority = [NodeId(1), NodeId(2)];
     for victim in majority {
@@ -118,6 +119,8 @@ async fn a_replica_keeps_and_reports_a_committed_entry_that_the_leader_has_lost(
     let message = wait_until("the loss is reported", async || group.loss()).await;
     assert!(message.starts_with("the other replicas have lost"), "{message}");
     assert_eq!(cluster.values(NodeId(3), 1).await, ["lost"]);
+    let known_leader = async || group.leader().filter(|_| group.role().term() > lost_in);
+    wait_until("it can direct clients to the new leader", known_leader).await;
 }
 
 /// Simulates a follower whose disk was restored from an older copy.
