@@ -25,8 +25,6 @@ enum LogLossState {
     Missing { from: Index, committed: Position },
     /// The missing entries were replaced by different ones.
     Replaced { from: Index, committed: Position },
-    /// This replica has the entry `committed`, and a later leader does not.
-    Diverged { committed: Position },
 }
 
 impl LostEntries {
@@ -66,24 +64,10 @@ impl LostEntries {
         }
     }
 
-    /// Records that a majority has lost an entry which this replica has committed.
-    pub(crate) fn record_divergence(&self, log: &Log, name: &str, committed: Position) {
-        let diverged = LogLossState::Diverged { committed };
-        let previous = std::mem::replace(&mut *self.state(), diverged);
-        if let Some(message) = self.describe().filter(|_| previous != diverged) {
-            tracing::error!(group = %log.group(), "{name}: {message}");
-        }
-    }
-
     /// Describes the loss for health reports and log messages.
     pub(crate) fn describe(&self) -> Option<String> {
         match *self.state() {
             LogLossState::None => None,
-            LogLossState::Diverged { committed } => Some(format!(
-                "the other replicas have lost its committed entry {}, so it cannot follow them; \
-                 save its records with `ottla log dump`, and then replace it",
-                committed.index
-            )),
             LogLossState::Missing { from, committed } => Some(format!(
                 "its log ended before entry {from}, although entries up to {} were committed; \
                  waiting to recover them from another replica",

@@ -5,9 +5,10 @@ use super::guard::MessageValidator;
 use super::incomplete::report_gap;
 use super::state::{GroupHealth, Inner};
 use super::supervisor::apply_event;
+use crate::NodeId;
 use crate::adapter::append::{catch_up_bytes, has_produced_records, promotes, request_bytes};
 use crate::adapter::codec::{self, RpcKind};
-use crate::adapter::config::{LogId, Types, Vote, log_id, position};
+use crate::adapter::config::{Types, Vote, position};
 use crate::adapter::full_followers::DISK_FULL;
 use crate::adapter::log_store::blocking;
 use crate::adapter::messages::{
@@ -16,7 +17,6 @@ use crate::adapter::messages::{
 use crate::adapter::promotion::{DISK_LOW, fits_learner};
 use crate::role::RoleEvent;
 use crate::transport::{Handler, HandlerResult, ProtocolViolation};
-use crate::{Member, NodeId};
 use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
 use serde::Serialize;
@@ -72,18 +72,9 @@ pub(crate) async fn serve(
             if validator.is_from_non_member(&request.vote) {
                 return reject_non_member();
             }
-            if let Err(violation) = validator.check_append(&request) {
-                let entries = request.entries.iter().map(|entry| entry.log_id);
-                let log_ids = entries.chain(request.prev_log_id).chain(request.leader_commit);
-                return refuse(
-                    group,
-                    &request.vote,
-                    violation,
-                    validator.divergence(&request.vote, log_ids),
-                );
-            }
+            with_group_name(group, validator.check_append(&request))?;
             if group.unfit.is_stalled(group.node) {
-                publish_leader(group, from, Term::new(request.vote.leader_id().term));
+                follow_while_stalled(group, from, Term::new(request.vote.leader_id().term));
                 // Requests would pile up in front of the core, and fill the connection.
                 if group.replica.is_saving_vote.load(Ordering::Relaxed) {
                     return Ok(reject(STALLED));
@@ -134,15 +125,7 @@ pub(crate) async fn serve(
             if validator.is_from_non_member(&marker.vote) {
                 return reject_non_member();
             }
-            if let Err(violation) = validator.check_marker(&marker) {
-                let at = marker.checkpoint.at.map(log_id);
-                return refuse(
-                    group,
-                    &marker.vote,
-                    violation,
-                    validator.divergence(&marker.vote, at),
-                );
-            }
+            with_group_name(group, validator.check_marker(&marker))?;
             if !upper_layer.accepts_snapshot(group.id, &marker.checkpoint.machine) {
                 return Ok(reject("the snapshot does not continue the history of this replica"));
             }
@@ -181,8 +164,8 @@ pub(crate) async fn serve(
 
 /// Publishes the leader of `term` ahead of the core, which reports nothing until it has stored that
 /// leader's vote. This node would otherwise direct clients to the former leader, often itself, for
-/// as long as its disk stalls or its log diverges.
-fn publish_leader(group: &Inner, leader: NodeId, term: Term) {
+/// as long as its disk stalls.
+fn follow_while_stalled(group: &Inner, leader: NodeId, term: Term) {
     let is_running = !group.closing.is_cancelled() && group.health() == GroupHealth::Running;
     if is_running && term >= group.role.borrow().term() {
         apply_event(group, RoleEvent::BecameFollower { term, leader: Some(leader) });
@@ -269,21 +252,6 @@ fn with_group_name<T>(
 ) -> Result<T, ProtocolViolation> {
     result
         .map_err(|ProtocolViolation(reason)| ProtocolViolation(format!("{}: {reason}", group.name)))
-}
-
-/// Closes the connection, unless the leader merely lacks an entry that is committed here. All
-/// groups share that connection, and the leader would repeat its message for ever.
-fn refuse(
-    group: &Inner,
-    vote: &Vote,
-    violation: ProtocolViolation,
-    divergence: Option<LogId>,
-) -> HandlerResult {
-    let Some(committed) = divergence else { return with_group_name(group, Err(violation)) };
-    group.loss.record_divergence(&group.log, &group.name, position(&committed));
-    let leader = vote.leader_id();
-    publish_leader(group, Member::from_raft_id(leader.voted_for).node, Term::new(leader.term));
-    Ok(reject(violation.0))
 }
 
 fn encode_result<T: Serialize>(result: Result<T, impl Display>) -> Vec<Bytes> {
