@@ -14,6 +14,7 @@ use crate::counters::{GroupCounters, PipelineCounters, RaftCounters};
 use crate::fitness::{Unfit, UnfitNodes};
 use crate::group::announcer::{self, LeadershipChangeLogger};
 use crate::group::budget::ProposalBudget;
+use crate::group::divergence::Divergence;
 use crate::group::incomplete::receive_gap_report;
 use crate::group::loss::LostEntries;
 use crate::group::round;
@@ -506,6 +507,7 @@ impl Node {
             command_lock: tokio::sync::RwLock::default(),
             liveness,
             loss,
+            divergence: Divergence::default(),
             pending_appends: PendingAppends::default(),
             unfit: Arc::clone(&self.inner.unfit),
             counters: Arc::clone(tally),

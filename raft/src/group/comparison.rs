@@ -11,6 +11,10 @@ use std::sync::Arc;
 use storage::Index;
 use tokio::sync::oneshot;
 
+/// The digest of a replica that has diverged from its leader. It never applies the requested entry,
+/// so it replies with a value that no state is expected to have.
+const DIVERGED_DIGEST: u64 = u64::MAX;
+
 #[doc(hidden)]
 impl Group {
     /// Returns the identity of this replica.
@@ -21,6 +25,9 @@ impl Group {
     /// Waits for the entry `at`, and returns the digest of the state after it. Returns `None` if
     /// this replica has passed that entry, or stops.
     pub async fn state_digest(&self, at: Index) -> Option<u64> {
+        if self.inner.divergence.exists() {
+            return Some(DIVERGED_DIGEST);
+        }
         let (reply, digest) = oneshot::channel();
         let request = self.inner.raft.call(|raft| async move {
             raft.external_state_machine_request(move |machine| {

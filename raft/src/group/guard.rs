@@ -13,7 +13,8 @@
 //!
 //! A message with a term older than the local one passes: openraft rejects it, and the sender
 //! learns the newer term. One from a non-member is rejected before these checks, and keeps the
-//! connection open.
+//! connection open. So does a conflict with a committed entry, which a correct leader sends if a
+//! majority has lost that entry.
 
 use super::state::Inner;
 use crate::adapter::codec::SnapshotMarker;
@@ -160,15 +161,35 @@ impl MessageValidator {
         if log_id.leader_id.term > vote.leader_id().term {
             return violation(format!("entry {log_id} has a later term than its leader"));
         }
-        let Some(committed) = &self.committed else { return Ok(()) };
+        match self.contradicted_by(log_id) {
+            Some(committed) => {
+                violation(format!("entry {log_id} conflicts with committed entry {committed}"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the local commit position if a valid leader's log, which has the entries `log_ids`,
+    /// cannot contain it.
+    pub(crate) fn divergence(
+        &self,
+        vote: &Vote,
+        log_ids: impl IntoIterator<Item = LogId>,
+    ) -> Option<LogId> {
+        self.check_leader(vote).ok()?;
+        // The leader of the entry's own term has it.
+        let term = vote.leader_id().term;
+        let committed = log_ids.into_iter().find_map(|log_id| self.contradicted_by(&log_id))?;
+        (committed.leader_id.term < term).then_some(committed)
+    }
+
+    /// Returns the local commit position if no log can contain both it and `log_id`.
+    fn contradicted_by(&self, log_id: &LogId) -> Option<LogId> {
+        let committed = self.committed?;
         let by_term = log_id.leader_id.term.cmp(&committed.leader_id.term);
         let by_index = log_id.index.cmp(&committed.index);
         // Terms never decrease along a log, and each index has exactly one term.
-        if by_term.is_eq() || by_term == by_index {
-            Ok(())
-        } else {
-            violation(format!("entry {log_id} conflicts with committed entry {committed}"))
-        }
+        (by_term.is_ne() && by_term != by_index).then_some(committed)
     }
 }
 

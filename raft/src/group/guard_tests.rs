@@ -109,6 +109,23 @@ fn append_cannot_overwrite_or_roll_back_committed_entries() {
 }
 
 #[test]
+fn only_a_later_leader_can_lack_a_committed_entry() {
+    for (vote, log_id, is_diverged) in [
+        (Vote::new_committed(6, 2), id(6, 9), true),
+        (Vote::new_committed(6, 2), id(3, 12), true),
+        (Vote::new_committed(6, 2), id(6, 11), false),
+        // The leader of term 4 has sent entry 4.10 itself.
+        (Vote::new_committed(4, 2), id(3, 12), false),
+        (Vote::new(6, 2), id(6, 9), false),
+        (Vote::new_committed(6, 3), id(6, 9), false),
+        (Vote::new_committed(u64::MAX, 2), id(6, 9), false),
+    ] {
+        let expected = is_diverged.then_some(id(4, 10));
+        assert_eq!(validator().divergence(&vote, [log_id]), expected, "{vote}, {log_id}");
+    }
+}
+
+#[test]
 fn append_with_a_malformed_payload_is_rejected() {
     let mut bad_crc = batch().to_vec();
     *bad_crc.last_mut().unwrap() ^= 1;

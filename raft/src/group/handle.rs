@@ -195,10 +195,11 @@ impl Group {
     }
 
     /// Describes the committed entries that were missing from this replica's log when it was
-    /// opened, or the records that it still lacks after catching up. Returns `None` once they are
-    /// recovered.
+    /// opened, those that the other replicas have lost, or the records that it still lacks after
+    /// catching up. Returns `None` once they are recovered.
     pub fn loss(&self) -> Option<String> {
-        self.inner.loss.describe().or_else(|| self.describe_lasting_gap())
+        let entries = self.inner.divergence.describe().or_else(|| self.inner.loss.describe());
+        entries.or_else(|| self.describe_lasting_gap())
     }
 
     /// Returns the follower that most recently lost entries it had acknowledged to this leader, and

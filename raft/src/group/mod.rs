@@ -22,6 +22,7 @@
 //!   budget      the limit on in-flight proposal bytes
 //!   stall       detects a follower that cannot flush
 //!   loss        detects committed entries that are missing after a restart
+//!   divergence  detects committed entries that the leader lacks
 //!   purge       computes how far the log may be purged
 //!   announcer   logs leadership changes
 //!   outcome     the results of proposals and reads
@@ -31,6 +32,7 @@ pub(crate) mod announcer;
 pub(crate) mod budget;
 pub(crate) mod capture;
 mod comparison;
+pub(crate) mod divergence;
 mod ending;
 mod guard;
 pub(crate) mod handle;

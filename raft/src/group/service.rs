@@ -8,7 +8,7 @@ use super::supervisor::apply_event;
 use crate::NodeId;
 use crate::adapter::append::{catch_up_bytes, has_produced_records, promotes, request_bytes};
 use crate::adapter::codec::{self, RpcKind};
-use crate::adapter::config::{Types, Vote, position};
+use crate::adapter::config::{LogId, Types, Vote, log_id, position};
 use crate::adapter::full_followers::DISK_FULL;
 use crate::adapter::log_store::blocking;
 use crate::adapter::messages::{
@@ -35,6 +35,8 @@ const THROTTLE_TIMEOUT: Duration = Duration::from_secs(20);
 const HAS_LEADER: &str = "the group has a leader";
 /// The reason with which a replica that has lost entries rejects a log that may lack them.
 const BELOW_FLOOR: &str = "the log may lack committed entries";
+/// The reason with which a diverged replica rejects heartbeats and snapshots.
+const DIVERGED: &str = "the follower has a committed entry that the leader lacks";
 /// The reason with which a follower rejects heartbeats while it cannot flush its log.
 const STALLED: &str = "the follower's disk is stalled";
 
@@ -72,7 +74,12 @@ pub(crate) async fn serve(
             if validator.is_from_non_member(&request.vote) {
                 return reject_non_member();
             }
-            with_group_name(group, validator.check_append(&request))?;
+            if let Err(violation) = validator.check_append(&request) {
+                let entries = request.entries.iter().map(|entry| entry.log_id);
+                let log_ids = entries.chain(request.prev_log_id).chain(request.leader_commit);
+                let lacking = validator.divergence(&request.vote, log_ids);
+                return Box::pin(refuse(group, request.vote, violation, lacking)).await;
+            }
             if group.unfit.is_stalled(group.node) {
                 follow_while_stalled(group, from, Term::new(request.vote.leader_id().term));
                 // Requests would pile up in front of the core, and fill the connection.
@@ -125,7 +132,13 @@ pub(crate) async fn serve(
             if validator.is_from_non_member(&marker.vote) {
                 return reject_non_member();
             }
-            with_group_name(group, validator.check_marker(&marker))?;
+            if let Err(violation) = validator.check_marker(&marker) {
+                let lacking = validator.divergence(&marker.vote, marker.checkpoint.at.map(log_id));
+                return Box::pin(refuse(group, marker.vote, violation, lacking)).await;
+            }
+            if group.divergence.exists() {
+                return Ok(reject(DIVERGED));
+            }
             if !upper_layer.accepts_snapshot(group.id, &marker.checkpoint.machine) {
                 return Ok(reject("the snapshot does not continue the history of this replica"));
             }
@@ -162,6 +175,29 @@ pub(crate) async fn serve(
     Ok(response)
 }
 
+/// Refuses an invalid message, and closes its connection unless the leader merely lacks the
+/// committed entry `lacking`. All groups share that connection, and such a leader repeats its
+/// message for ever.
+async fn refuse(
+    group: &Inner,
+    vote: Vote,
+    violation: ProtocolViolation,
+    lacking: Option<LogId>,
+) -> HandlerResult {
+    let Some(committed) = lacking else { return with_group_name(group, Err(violation)) };
+    if group.divergence.record(position(&committed).index)
+        && let Some(message) = group.divergence.describe()
+    {
+        tracing::error!(group = %group.id, "{}: {message}", group.name);
+    }
+    // The core gets the vote alone, which cannot change its log. It then follows this leader, so
+    // the node can direct clients there.
+    let heartbeat =
+        AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+    append(group, heartbeat).await;
+    Ok(reject(violation.0))
+}
+
 /// Publishes the leader of `term` ahead of the core, which reports nothing until it has stored that
 /// leader's vote. This node would otherwise direct clients to the former leader, often itself, for
 /// as long as its disk stalls.
@@ -194,6 +230,7 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
         return reject(DISK_LOW);
     }
     let AppendEntriesRequest { vote, leader_commit, .. } = request;
+    let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
     let started = (!request.entries.is_empty()).then(Instant::now);
     let storing = started.map(|started| group.pending_appends.begin(started));
     let result = raft.call(|raft| async move { raft.append_entries(request).await }).await;
@@ -212,6 +249,10 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
     if let Some(permit) = permit {
         permit.release();
     }
+    let is_matched = matches!(result, Ok(AppendReply::Success));
+    if is_matched {
+        group.divergence.record_match(last.map(|last| position(&last).index));
+    }
     match result {
         // The sender has an older term, so it is not the current leader.
         Ok(AppendReply::HigherVote(_)) | Err(_) => {}
@@ -222,6 +263,10 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
             }
             if started.is_none() && group.pending_appends.is_stalled(group.timing.election_min) {
                 return reject(STALLED);
+            }
+            // Its log can match up to the lost entry, which may be close enough to seem in sync.
+            if started.is_none() && is_matched && group.divergence.exists() {
+                return reject(DIVERGED);
             }
         }
     }

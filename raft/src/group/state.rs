@@ -2,6 +2,7 @@
 
 use super::announcer::LeadershipChangeLogger;
 use super::budget::ProposalBudget;
+use super::divergence::Divergence;
 use super::inbox::Inbox;
 use super::loss::LostEntries;
 use super::stall::PendingAppends;
@@ -79,6 +80,7 @@ pub(crate) struct Inner {
     pub(crate) command_lock: RwLock<()>,
     pub(crate) liveness: Arc<ReplicaLiveness>,
     pub(crate) loss: LostEntries,
+    pub(crate) divergence: Divergence,
     pub(crate) pending_appends: PendingAppends,
     pub(crate) unfit: Arc<UnfitNodes>,
     pub(crate) counters: Arc<RaftCounters>,

@@ -185,6 +185,7 @@ pub(super) fn apply_event(group: &Inner, event: RoleEvent) {
         counter.increment();
     }
     if let Role::Leading { term } = current {
+        group.divergence.record_leadership();
         group.leadership_logger.record_elected(&group.name, term);
     }
 }

@@ -4,7 +4,7 @@
 use super::replica::ReplicaLiveness;
 use crate::adapter::codec::{self, RpcKind};
 use crate::transport::{ConnectionClass, HandlerResult, ProtocolViolation, Transport};
-use crate::{NodeId, Role, Timing};
+use crate::{NodeId, Role, Timing, Watermark};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -113,9 +113,11 @@ pub(crate) fn handle_claims(
     let now = Instant::now();
     let confirms = |claim: &QuiescenceClaim| {
         let agrees = |group: &Arc<ReplicaLiveness>| {
+            let Watermark { applied, term, .. } = *group.replica.watermark.borrow();
             group.member.incarnation == claim.incarnation
                 && group.role() == Role::Following { term: claim.last.term, leader: Some(from) }
-                && group.replica.watermark.borrow().applied == Some(claim.last.index)
+                // A diverged replica can have applied another entry at that index.
+                && applied.map(|index| Position::new(term, index)) == Some(claim.last)
                 && !group.replica.gap.has_reports()
         };
         group(claim.group).filter(agrees).inspect(|it| it.heartbeat.confirm(now)).is_some()

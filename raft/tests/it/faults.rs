@@ -96,6 +96,33 @@ async fn a_majority_that_lacks_a_committed_entry_elects_the_replica_that_has_it(
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_keeps_and_reports_a_committed_entry_that_the_leader_has_lost() {
+    let mut cluster = Cluster::three_nodes().await;
+    cluster.produce(1, &["lost"]).await;
+    cluster.wait_replicated(1).await;
+    let lost_in = cluster.group(NodeId(3), 1).role().term();
+    cluster.stop_all().await;
+    let majority = [NodeId(1), NodeId(2)];
+    for victim in majority {
+        truncate_last_entry(&cluster, victim);
+        let store = cluster.store(victim);
+        store.log(GroupId::new(1)).unwrap().save_committed(None).unwrap();
+        store.close().unwrap();
+        drop(store);
+        cluster.start(victim).await;
+    }
+    cluster.leader_among(1, &majority).await;
+
+    cluster.start(NodeId(3)).await;
+    let group = cluster.group(NodeId(3), 1);
+    let message = wait_until("the loss is reported", async || group.loss()).await;
+    assert!(message.starts_with("the other replicas have lost"), "{message}");
+    assert_eq!(cluster.values(NodeId(3), 1).await, ["lost"]);
+    let known_leader = async || group.leader().filter(|_| group.role().term() > lost_in);
+    wait_until("it can direct clients to the new leader", known_leader).await;
+}
+
 /// Simulates a follower whose disk was restored from an older copy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_that_lost_acked_entries_is_reported_and_catches_up() {

@@ -303,7 +303,7 @@ async fn a_faulty_raft_member_cannot_roll_back_committed_entries() {
     cluster.stop_node(2).await;
     let member = Sender { node_id: 3, disk_id: disk_id(&cluster, 2).await };
     // This term is higher than that of any group.
-    let term = leadership(&cluster).await.1 + 1000;
+    let mut term = leadership(&cluster).await.1 + 1000;
     for node in 0..2 {
         for group in GROUPS.map(GroupId::new) {
             for (class, kind, body) in [
@@ -314,22 +314,6 @@ async fn a_faulty_raft_member_cannot_roll_back_committed_entries() {
                     APPEND,
                     append_entries(u64::MAX, 3, None, Position { term: 0, index: 0 }),
                 ),
-                // These would lower the commit index and then replace committed entries.
-                (
-                    ConnectionClass::Data,
-                    APPEND,
-                    append_entries(term + 1, 3, None, Position { term: term + 1, index: 0 }),
-                ),
-                (
-                    ConnectionClass::Data,
-                    APPEND,
-                    append_entries(
-                        term + 1,
-                        3,
-                        Some(Position { term: term + 1, index: 1 }),
-                        Position { term: term + 1, index: 1 },
-                    ),
-                ),
                 (ConnectionClass::Data, MARKER, marker(u64::MAX, 3)),
                 (ConnectionClass::Data, MARKER, bytes::Bytes::from_static(b"nonsense")),
             ] {
@@ -337,6 +321,18 @@ async fn a_faulty_raft_member_cannot_roll_back_committed_entries() {
                 let response =
                     timeout(DEADLINE, probe.call(kind, group, addressed(&body))).await.unwrap();
                 assert!(response.is_err(), "{kind} to {group} at {node}: {response:?}");
+            }
+            // These would lower the commit index and then replace committed entries. A correct
+            // leader sends them too after a majority has lost entries, so the connection stays.
+            let mut probe = connect_as_peer(&cluster, node, ConnectionClass::Data, member).await;
+            for (previous, commit) in [(None, 0), (Some(1), 1)] {
+                // The replica adopts the term, and its elections continue from there.
+                term += 1000;
+                let at = |index| Position { term, index };
+                let body = addressed(&append_entries(term, 3, previous.map(at), at(commit)));
+                let response = timeout(DEADLINE, probe.call(APPEND, group, body)).await.unwrap();
+                let response = response.unwrap();
+                assert_eq!(response.first(), Some(&1), "{group} at {node}: {response:?}");
             }
         }
     }

@@ -3,6 +3,7 @@
 //! | part of a log | is compared |
 //! |---|---|
 //! | the state | every `retention-check-ms`, unless the log is idle |
+//! | the state of a voter that refuses the leader | at the same interval, even if the log is idle |
 //! | a known difference | at the same interval, so that one that a trim has removed ends |
 //! | compacted and repacked records | after each rewrite, and when a replica has joined or returned |
 //! | all records | once per `scrub-every-ms`, one segment at a time |
@@ -126,6 +127,9 @@ impl Comparisons {
     ) -> Option<(GroupId, Schedule)> {
         let group = self.router.node().group(id)?;
         self.recheck_differences(&group).await?;
+        if !period.is_zero() {
+            self.look_for_divergence(&group).await?;
+        }
         let caught_up = group.replicas()?.into_iter().filter(|it| group.is_caught_up(it));
         let state = self.replicas.replicated(id);
         let followers: Vec<Member> =
@@ -158,6 +162,19 @@ impl Comparisons {
             schedule.add_due_segments(&group, period, window_ms);
         }
         Some((id, schedule))
+    }
+
+    /// Compares the state once if a voter refuses the leader although its broker responds. It may
+    /// have committed entries that the leader lacks, and a known difference protects it from moves.
+    async fn look_for_divergence(&self, group: &Group) -> Option<()> {
+        let mut followers = group.replicas()?.into_iter();
+        let is_refused =
+            followers.any(|it| it.voter && !it.alive && self.cluster.is_alive(it.member.node));
+        if is_refused && group.differences().is_empty() {
+            let effort = Effort { patience: Duration::ZERO, ..Effort::BACKGROUND };
+            Session::begin(self, group, effort).await?.compare_state().await;
+        }
+        Some(())
     }
 
     /// Compares the known differences again, up to the first that persists.

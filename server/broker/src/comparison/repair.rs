@@ -86,6 +86,10 @@ impl Serve<RepairFrom> for Comparisons {
             return Ok(Condemned(Vec::new()));
         }
         self.cluster.check_repair(group.id(), source, &condemned).await.map_err(refuse)?;
+        // The source must take over the leadership, which a diverged replica cannot.
+        if group.replicas().unwrap_or_default().iter().any(|it| it.member == source && !it.alive) {
+            return Err(refuse("it does not follow the leader's log".to_owned()));
+        }
         let nodes: Vec<NodeId> = condemned.iter().map(|member| member.node).collect();
         let is_changed = group.edit_differences(|differences| {
             if !differences.is_empty() {

@@ -1,5 +1,6 @@
 //! Replicas that differ are found, kept from leading, and replaced only at an operator's request.
 
+mod divergence;
 mod spreading;
 mod tamper;
 

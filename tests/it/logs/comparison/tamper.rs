@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::ops::Range;
 use std::sync::Arc;
 use storage::disk::RealDisk;
-use storage::{EngineKind, Store, StoreOptions, StoredEntry};
+use storage::{EngineKind, Log, Store, StoreOptions, StoredEntry};
 
 /// The number of records in a topic, each with its own key.
 pub const RECORDS: u64 = 100;
@@ -91,13 +91,8 @@ pub async fn remove_records(cluster: &Cluster, node: usize, topic: &str, offsets
     .await;
 }
 
-/// Edits the batches of a replica, and makes it derive its state from them at the next start.
-pub async fn edit_batches(
-    cluster: &Cluster,
-    node: usize,
-    topic: &str,
-    edit: impl Fn(RecordBatch) -> Option<RecordBatch>,
-) {
+/// Opens the log of a topic's only partition on a stopped node.
+pub async fn open_log(cluster: &Cluster, node: usize, topic: &str) -> (Store, Log) {
     let dir = cluster.nodes[node].data.clone();
     let engine = cluster.options.engine;
     let view = run(cluster, &format!("inspect --data {} --engine {engine}", dir.display())).await;
@@ -113,6 +108,17 @@ pub async fn edit_batches(
     .unwrap();
     let group = store.groups().unwrap().into_iter().find(|it| listed.unwrap()["group"] == it.get());
     let log = store.log(group.unwrap()).unwrap();
+    (store, log)
+}
+
+/// Edits the batches of a replica, and makes it derive its state from them at the next start.
+pub async fn edit_batches(
+    cluster: &Cluster,
+    node: usize,
+    topic: &str,
+    edit: impl Fn(RecordBatch) -> Option<RecordBatch>,
+) {
+    let (store, log) = open_log(cluster, node, topic).await;
     log.seal().unwrap();
     log.sync().unwrap();
     let mut edit = |entry: &StoredEntry| {
