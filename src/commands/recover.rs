@@ -280,16 +280,28 @@ fn format_plan(Report { findings, stored }: &Report, is_applied: bool) -> String
     if !stored.is_empty() {
         lines.push(format_stored(stored, is_applied));
     }
+    if lines.is_empty() {
+        lines.push("every partition has a quorum".to_owned());
+    }
+    lines.extend(format_removal(&view.lost, is_applied));
     if !is_applied && !view.survivors.is_empty() {
         lines.push(
             "To apply this plan, run ottla recover apply with --cluster and the same flags."
                 .to_owned(),
         );
     }
-    if lines.is_empty() {
-        return "every partition has a quorum".to_owned();
-    }
     lines.join("\n\n")
+}
+
+/// A recovery removes the lost brokers even if it recovers no partition.
+fn format_removal(lost: &[u64], is_applied: bool) -> Option<String> {
+    let action = if is_applied { "Removed" } else { "To be removed" };
+    (!lost.is_empty()).then(|| {
+        format!(
+            "{action} from the cluster: broker {}. A removed broker cannot return with its disk or its node id.",
+            format_ids(lost)
+        )
+    })
 }
 
 fn format_list(heading: &str, items: &[String]) -> Option<String> {
@@ -318,4 +330,27 @@ fn format_stored(stored: &[StoredPartition], is_applied: bool) -> String {
          TOPIC --as NEW. Do that before you delete a topic, because its objects are deleted with it.",
         table.render()
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::api::RecoveryView;
+
+    #[test]
+    fn a_plan_names_the_brokers_that_it_removes() {
+        for (lost, is_applied, expected) in [
+            (vec![], false, None),
+            (vec![3], false, Some("To be removed from the cluster: broker 3.")),
+            (vec![2, 3], true, Some("Removed from the cluster: broker 2,3.")),
+        ] {
+            let view = RecoveryView { lost, survivors: Vec::new(), nothing_left: Vec::new() };
+            let report = Report { findings: view.into(), stored: Vec::new() };
+            let text = format_plan(&report, is_applied);
+            let mut paragraphs = text.split("\n\n");
+            assert_eq!(paragraphs.next(), Some("every partition has a quorum"));
+            let removal = paragraphs.next().and_then(|it| it.split(" A removed").next());
+            assert_eq!(removal, expected);
+        }
+    }
 }
