@@ -101,6 +101,7 @@ async fn every_error_in_the_error_table_can_be_triggered() {
     limit_errors(&mut observed, &cluster).await;
     damaged_log_error(&mut observed, &mut cluster).await;
     cluster.stop().await;
+    group_full_error(&mut observed).await;
     disk_full_error(&mut observed).await;
     unavailability_errors(&mut observed, Cluster::start(3).await).await;
 
@@ -245,12 +246,14 @@ async fn group_errors(observed: &mut ObservedErrors, client: &Client) {
     );
     let assigned = json!({ "partitions": [{ "topic": "t", "partition": 0 }] });
     observed.trigger(ErrorKind::IllegalState, post_to_instance("assignments", assigned)).await;
-
-    group_full_error(observed, client).await;
 }
 
 /// Joins members with subscriptions of 250 KB each until the group is full, at about 48 members.
-async fn group_full_error(observed: &mut ObservedErrors, client: &Client) {
+async fn group_full_error(observed: &mut ObservedErrors) {
+    // A coordinator stores its whole state with each segment. With the harness's small segments,
+    // that would be 12 MiB for every fourth join, and a busy machine would not keep up.
+    let cluster = Cluster::start_with(1, |config| config.segment_bytes = 64 << 20).await;
+    let client = cluster.client(0);
     let topics: Vec<String> = (0..1000).map(|index| format!("{index:0249}")).collect();
     let join = |index: usize| {
         let id = format!("wide-{index}");
@@ -269,6 +272,7 @@ async fn group_full_error(observed: &mut ObservedErrors, client: &Client) {
         let path = format!("/v1/groups/wide/members/wide-{index}");
         assert_eq!(client.request(Method::DELETE, &path).send().await.unwrap().status(), 204);
     }
+    cluster.stop().await;
 }
 
 /// Triggers the errors for invalid request bodies.
