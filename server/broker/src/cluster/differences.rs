@@ -192,16 +192,24 @@ impl Cluster {
         if !voters.contains(&source) {
             return Err("its replica is being moved away; cancel the move first".to_owned());
         }
-        if !self.gather_status(&image, None).await.is_replica_healthy(source.node, group) {
+        let reports = self.gather_status(&image, None).await;
+        if !reports.is_replica_healthy(source.node, group) {
             return Err("it does not respond, or its replica is damaged".to_owned());
         }
         let snapshot = self.snapshot_with_logs(&image, MEASURE_TIMEOUT).await;
+        // A node that has just started still counts the brokers as live that it has not reached.
+        let responds = |node: &NodeId| !reports.unresponsive.contains(node);
         for member in condemned.intersection(&voters) {
             let request = MoveRequest::Rebuild(vec![(group, *member)]);
             let plan = requests::plan(&image, &snapshot, &request).unwrap_or_default();
-            let has_spare = plan.iter().any(|it| it.replicas.len() >= voters.len());
+            let is_available =
+                |node: &NodeId| responds(node) || voters.iter().any(|it| it.node == *node);
+            let has_spare = plan.iter().any(|it| {
+                it.replicas.len() >= voters.len() && it.replicas.iter().all(is_available)
+            });
             let is_ample = self.replicas.low_disk_usage(member.node).is_none();
-            let can_copy_again = is_ample && snapshot.is_live(&image, member.node);
+            let can_copy_again =
+                is_ample && responds(&member.node) && snapshot.is_live(&image, member.node);
             if !has_spare && !can_copy_again {
                 return Err(format!(
                     "broker {} does not respond or accepts no new replicas, and no other broker can \
