@@ -23,7 +23,8 @@ async fn values(cluster: &Cluster, node: usize, topic: &str) -> Vec<String> {
 async fn lose_records(cluster: &Cluster, node: usize) {
     let (store, log) = open_log(cluster, node, "t").await;
     let is_data = |index: &Index| log.header(*index).unwrap().unwrap().kind == EntryKind::Data;
-    let first = (0..).map(Index::new).find(is_data).unwrap();
+    let last = log.state().last.unwrap().index.get();
+    let first = (0..=last).map(Index::new).find(is_data).unwrap();
     log.truncate_after(first.previous()).unwrap();
     log.save_committed(None).unwrap();
     drop(log);
