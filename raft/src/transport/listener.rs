@@ -96,7 +96,12 @@ impl Listener {
             timeout(self.local.limits.handshake_timeout, self.perform_handshake(socket, from));
         match slot.evicted.run_until_cancelled(handshake).await {
             Some(Ok(Ok(Ok(accepted)))) => return Some(accepted),
-            Some(Ok(Ok(Err(reason)))) => {
+            // Only the dialler knows whether this is a fault, and reports it if so. Peers keep
+            // dialling a removed node, whose replacement often has its address.
+            Some(Ok(Ok(Err(HandshakeRejection { code: RejectionCode::WrongNode, reason })))) => {
+                tracing::debug!("rejected a connection: {reason}");
+            }
+            Some(Ok(Ok(Err(HandshakeRejection { reason, .. })))) => {
                 self.log_rejection(&format!("rejected a connection: {reason}"));
             }
             Some(Ok(Err(error))) if error.kind() == io::ErrorKind::PermissionDenied => {
@@ -113,7 +118,7 @@ impl Listener {
         &self,
         socket: Socket,
         from: SocketAddr,
-    ) -> io::Result<Result<(Secured<Socket>, ReceivedHandshake), String>> {
+    ) -> io::Result<Result<(Secured<Socket>, ReceivedHandshake), HandshakeRejection>> {
         socket.configure()?;
         let (mut socket, cert_node) = tls::accept(socket, self.local.tls.as_ref()).await?;
         let secret = &tls::handshake_secret(&socket, &self.local.secret);
@@ -126,7 +131,7 @@ impl Listener {
         };
         let code = verdict.as_ref().err().map(|rejection| rejection.code);
         handshake::respond(&mut socket, &received, secret, code).await?;
-        Ok(verdict.map(|()| (socket, received)).map_err(|rejection| rejection.reason))
+        Ok(verdict.map(|()| (socket, received)))
     }
 
     fn check_admission(
