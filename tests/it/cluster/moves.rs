@@ -2,7 +2,7 @@
 
 use crate::harness::cli::{ottla_json, run_on_node};
 use crate::harness::load::Load;
-use crate::harness::{Cluster, Options, eventually};
+use crate::harness::{Cluster, Options, eventually, free_addresses};
 use crate::kafka::Connection;
 use protocol::api::TopicView;
 use protocol::kafka::unregister_broker;
@@ -94,6 +94,26 @@ async fn partitions_are_reassigned_under_load_while_their_leader_fails() {
         Some(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_removed_before_it_has_any_metadata_stops() {
+    let mut cluster = Cluster::start(options_with_nodes(3)).await;
+    let newcomer = cluster.add_node();
+    // Nothing listens on the advertised address, so the node registers but receives no entries.
+    let mut command = cluster.command(newcomer);
+    command.args(["--advertise-peer", &free_addresses(1)[0]]);
+    cluster.start_node_with(newcomer, command);
+    eventually("the node has registered", async || {
+        let view = cluster.get(0, "/v1/cluster").await?;
+        (view["brokers"].as_array()?.len() == 4).then_some(())
+    })
+    .await;
+    ottla_json(&cluster, 0, &["broker", "decommission", "4", "--wait"]).await;
+    let status = cluster.wait_for_exit(newcomer).await;
+    let log = cluster.log_text(newcomer);
+    assert!(!log.contains("joined the cluster"), "{log}");
+    assert!(!status.success() && log.contains("was removed from the cluster"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,23 +1,26 @@
 //! Cluster membership. Every node registers itself. The controller bootstraps the cluster, adds new
 //! brokers to the metadata group, and increases the number of voters as the cluster grows.
 
-use super::{Cluster, NodeStartupOptions, Register};
+use super::{Cluster, GetStatus, NodeStartupOptions, Register};
 use crate::planner::voters::{VoterSuitability, choose_voters, widening_swap};
+use crate::routing::NotServed;
 use raft::transport::{HandshakeRejection, RejectionCode};
 use raft::{GroupId, Member, Membership, NodeId, Role, Step};
 use server_core::error::{Error, ErrorKind};
-use server_core::metadata::{BrokerState, Command, Image, User, identity};
+use server_core::metadata::{BrokerState, Command, Image, METADATA_GROUP, User, identity};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use uuid::Uuid;
 
 /// The timeout of one registration attempt.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delay between registration attempts.
 const REGISTER_BACKOFF: Duration = Duration::from_millis(250);
+/// The interval at which a node that is catching up asks whether it was removed.
+const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval at which the controller reconciles the membership of the metadata group.
 const MEMBERSHIP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the controller waits for a new member to catch up before it considers other membership
@@ -63,9 +66,10 @@ impl Cluster {
             };
             match self.change(register, Instant::now() + REGISTER_TIMEOUT).await {
                 Ok(changed) => {
-                    let revision = changed.revision;
-                    if images.wait_for(|image| image.revision() >= revision).await.is_err() {
-                        return;
+                    let applied = images.wait_for(|image| image.revision() >= changed.revision);
+                    tokio::select! {
+                        result = applied => if result.is_err() { return },
+                        () = self.await_removal() => return,
                     }
                     self.membership.caught_up.send_replace(true);
                     continue;
@@ -83,6 +87,25 @@ impl Cluster {
             tokio::select! {
                 changed = images.changed() => if changed.is_err() { return },
                 () = sleep_until(retry_at) => {}
+            }
+        }
+    }
+
+    /// Shuts this node down and returns once a broker reports its removal. A node that is removed
+    /// while it catches up receives no more metadata, so the liveness polls may have no broker to
+    /// ask. This asks the nodes through which it registered.
+    async fn await_removal(&self) {
+        let controller = self.router.last_server(METADATA_GROUP);
+        loop {
+            sleep(REMOVAL_CHECK_INTERVAL).await;
+            let peers = controller.into_iter().chain(self.metadata_candidates());
+            for peer in peers.filter(|peer| *peer != self.router.id()) {
+                let request = GetStatus { groups: Some(Vec::new()) };
+                let deadline = Instant::now() + REGISTER_TIMEOUT;
+                let response = self.router.call_broker(peer, METADATA_GROUP, request, deadline);
+                if let Ok(Err(NotServed::Removed(error))) = response.await {
+                    return self.shut_down_rejected(error.message);
+                }
             }
         }
     }

@@ -502,6 +502,11 @@ impl Router {
         }
     }
 
+    /// Returns the broker that last served a routed call to `group`, unless a later call failed.
+    pub(crate) fn last_server(&self, group: GroupId) -> Option<NodeId> {
+        self.hints.get(group)
+    }
+
     /// Returns a group's leader according to the local replica.
     fn local_leader(&self, group: GroupId) -> Option<NodeId> {
         self.node.group(group).as_ref().and_then(Group::leader)
