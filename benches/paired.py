@@ -41,6 +41,7 @@ LOADS = {
     "keyed-steady-288": Load("keyed-steady", 288, rate=5000),
     "keyed-slow-288": Load("keyed-steady", 288, rate=500),
     "batched": Load("batched", 6),
+    "batched-http": Load("batched", 6, protocol="http"),
     "single": Load("single", 6),
     "single-http": Load("single", 1, protocol="http"),
     "lone": Load("end-to-end", 1, rate=100),
