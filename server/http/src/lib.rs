@@ -74,6 +74,7 @@ mod tickets;
 mod tier_health;
 
 use axum::middleware::from_fn_with_state;
+use futures::future::BoxFuture;
 use raft::transport::Endpoint;
 use routes::Routes;
 use server_broker::Broker;
@@ -111,17 +112,31 @@ pub async fn serve_with_registry(
     registry: Option<schema::Registry>,
     shutdown: CancellationToken,
 ) -> io::Result<()> {
-    let state = HttpState::new(broker, options, registry, shutdown);
-    let router = all_routes()
-        .into_router()
-        .merge(console::routes(&state.console, state.broker.clone()))
-        .method_not_allowed_fallback(middleware::guard::method_not_allowed)
-        .fallback(middleware::guard::not_found)
-        .layer(from_fn_with_state(state.clone(), middleware::guard::guard))
-        .with_state(state.clone());
-    let served = listener::listen(listener.into(), state.clone(), router).await;
-    state.tasks.close(TASK_SHUTDOWN_TIMEOUT).await;
-    served
+    serve_endpoint(listener.into(), broker, options, registry, shutdown).await
+}
+
+// A future is compiled in the crate that boxes or spawns it. Every request passes through the
+// connections and the middleware, so they belong in this crate, which is optimized for speed.
+fn serve_endpoint(
+    listener: Endpoint,
+    broker: Broker,
+    options: HttpOptions,
+    registry: Option<schema::Registry>,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, io::Result<()>> {
+    Box::pin(async move {
+        let state = HttpState::new(broker, options, registry, shutdown);
+        let router = all_routes()
+            .into_router()
+            .merge(console::routes(&state.console, state.broker.clone()))
+            .method_not_allowed_fallback(middleware::guard::method_not_allowed)
+            .fallback(middleware::guard::not_found)
+            .layer(from_fn_with_state(state.clone(), middleware::guard::guard))
+            .with_state(state.clone());
+        let served = listener::listen(listener, state.clone(), router).await;
+        state.tasks.close(TASK_SHUTDOWN_TIMEOUT).await;
+        served
+    })
 }
 
 /// Returns the OpenAPI description that `/openapi.json` serves.

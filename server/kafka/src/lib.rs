@@ -44,6 +44,7 @@ mod share_sessions;
 mod shared_lookups;
 mod state;
 
+use futures::future::BoxFuture;
 use raft::transport::Endpoint;
 use server_broker::Broker;
 use server_core::security::Tls;
@@ -68,16 +69,19 @@ pub struct KafkaOptions {
 
 /// Serves the listeners until `stopping` is cancelled, then waits for in-flight requests to
 /// complete.
-pub async fn serve(
+// Boxed, so that the connections are compiled in this crate, which is optimized for speed.
+pub fn serve(
     listeners: Vec<(String, Endpoint)>,
     broker: Broker,
     options: KafkaOptions,
     metrics: KafkaMetrics,
     stopping: CancellationToken,
-) {
-    let state = KafkaState::new(broker, options, metrics, stopping);
-    let tasks = listeners
-        .into_iter()
-        .map(|(name, listener)| connection::listener::listen(listener, name.into(), state.clone()));
-    futures::future::join_all(tasks).await;
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let state = KafkaState::new(broker, options, metrics, stopping);
+        let tasks = listeners.into_iter().map(|(name, listener)| {
+            connection::listener::listen(listener, name.into(), state.clone())
+        });
+        futures::future::join_all(tasks).await;
+    })
 }
