@@ -52,6 +52,11 @@ def wait_until(what: str, condition: Callable[[], bool]) -> None:
         time.sleep(0.1)
 
 
+def cpu_seconds(pid: int) -> float:
+    ticks = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
+    return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
+
+
 class Cluster:
     """A running demo cluster, with one topic of incompressible records."""
 
@@ -119,6 +124,9 @@ class Cluster:
     def move(self, body: object) -> None:
         self.call("POST", "/v1/moves", body)
         wait_until("the replicas have moved", lambda: not self.call("GET", "/v1/moves")["moves"])
+
+    def cpu_seconds(self) -> float:
+        return sum(cpu_seconds(node["pid"]) for node in self.nodes.values())
 
     def cache_mib(self, metric: str) -> float:
         text = request(self.address, "GET", "/metrics", media="text/plain").decode()

@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Measures the schema registry on loopback. docs/reference/benchmarks.md has the results. Needs wrk.
 
-Usage: schemas.py OTTLA lookups KARAPACE   lookups by id, against the Karapace whose program is KARAPACE
+Usage: schemas.py OTTLA lookups            lookups by id
+       schemas.py OTTLA lookups KARAPACE   the same, against the Karapace whose program is KARAPACE
        schemas.py OTTLA load               the time in which a node loads 50,000 schemas
        schemas.py OTTLA validation         batched writes with and without the validation of schema ids
 """
@@ -61,7 +62,15 @@ def compare(name: str, measured: Callable[[], float], baseline: Callable[[], flo
     print(f"{name}: {rates} requests/s; ratio {statistics.median(ratios):.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})")
 
 
-def lookups(karapace: str) -> None:
+def lookups() -> None:
+    with demo(OTTLA, "--quiet", nodes=1) as cluster:
+        base = f"http://{cluster.nodes[0]['http']}"
+        call("POST", f"{base}/subjects/s/versions", schema(0))
+        rates = [request_rate(f"{base}/schemas/ids/1") for _ in range(PAIRS)]
+        print(f"lookups: {statistics.median(rates):,.0f} requests/s")
+
+
+def lookups_against(karapace: str) -> None:
     port = free_port()
     with demo(OTTLA, "--quiet", nodes=1) as cluster:
         [node] = cluster.nodes
@@ -131,8 +140,10 @@ def validation() -> None:
 
 
 match sys.argv[2:]:
+    case ["lookups"]:
+        lookups()
     case ["lookups", program]:
-        lookups(program)
+        lookups_against(program)
     case ["load"]:
         load()
     case ["validation"]:

@@ -83,6 +83,8 @@ def bench_row(report: Json) -> Json:
 
 
 def measure(measurement: Bench | Peer, short: bool, ottla: Path, cache: Path) -> Json:
+    # The disk may still be discarding the files of the previous measurement, which would delay the syncs of this one.
+    os.sync()
     arguments = measurement.arguments(short)
     version = subprocess.check_output([ottla, "--version"], text=True).strip()
     if isinstance(measurement, Bench):

@@ -32,6 +32,9 @@ class Row:
     def caveats(self) -> list[str]:
         misses = {text: sum(not one.get(key, True) for one in self.rounds) for key, text in CHECKS.items()}
         total = len(self.rounds)
+        # If most rounds are level, the median lies between two of those, whatever the others measured.
+        if 2 * misses[CHECKS["plateaued"]] < total:
+            del misses[CHECKS["plateaued"]]
         caveats = [text if count == total else f"{text} in {count} of {total}" for text, count in misses.items() if count]
         return caveats + (["failed requests"] if any(one.get("failed") for one in self.rounds) else [])
 
