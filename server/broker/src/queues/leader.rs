@@ -224,8 +224,15 @@ impl QueueLeader {
         // Every change that frees a record is replicated, and therefore publishes a watermark too.
         // Only the passing of a delivery time is not.
         let mut watermarks = self.replica.watch_watermark();
-        while !self.has_records() {
-            let due_in = self.update(|dispatcher, _| dispatcher.ms_until_due());
+        loop {
+            // Both answers must come from one reading of the clock. A record that fell due between
+            // two readings would be neither available nor waited for.
+            let (has_records, due_in) = self.update(|dispatcher, end| {
+                (has_records(dispatcher, end), dispatcher.ms_until_due())
+            });
+            if has_records {
+                return;
+            }
             tokio::select! {
                 biased;
                 () = self.closed.cancelled() => return,
@@ -248,12 +255,9 @@ impl QueueLeader {
         true
     }
 
-    /// Returns whether a receiver may find a record, if necessary after counting the expired ones
-    /// before it.
+    /// Returns whether a receiver may find a record.
     pub(super) fn has_records(&self) -> bool {
-        self.update(|dispatcher, end| {
-            dispatcher.next(end).is_some() || dispatcher.uncounted().is_some_and(|it| it.end < end)
-        })
+        self.update(|dispatcher, end| has_records(dispatcher, end))
     }
 
     /// Adopts the current settings.
@@ -369,6 +373,12 @@ impl Drop for QueueLeader {
     fn drop(&mut self) {
         self.queues.resize(self.state.get_mut().recorded_bytes, 0);
     }
+}
+
+/// Returns whether a receiver may find a record below `end`, if necessary after counting the
+/// expired ones before it.
+fn has_records(dispatcher: &Dispatcher, end: u64) -> bool {
+    dispatcher.next(end).is_some() || dispatcher.uncounted().is_some_and(|it| it.end < end)
 }
 
 /// A clock that is set once, and then advances with the monotonic clock.
