@@ -119,11 +119,11 @@ def measure_topics(node: Node, count: int) -> None:
 
 
 def main() -> None:
-    figures = {"segments": (measure_segments, 100_000), "keys": (measure_keys, 2_000_000), "topics": (measure_topics, 2000)}
+    figures = {"segments": (measure_segments, 20_000), "keys": (measure_keys, 2_000_000), "topics": (measure_topics, 2000)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("ottla", help="the binary to measure")
     parser.add_argument("figure", choices=list(figures))
-    parser.add_argument("--count", type=int, help="the segments [100000], keys [2000000] or topics [2000]")
+    parser.add_argument("--count", type=int, help="the segments [20000], keys [2000000] or topics [2000]")
     options = parser.parse_args()
     measure, count = figures[options.figure]
     with tempfile.TemporaryDirectory() as work, closing(launcher.Cluster(Path(work))) as cluster:

@@ -18,11 +18,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import demo_cluster
 import launcher
 
 LOAD_SOURCE = Path(__file__).resolve().parent / "peers" / "load"
 WARM_UP_SECONDS = 2
-TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 
 
 @dataclass(frozen=True)
@@ -52,8 +52,7 @@ LOADS = {
 
 
 def cpu_seconds(demo: launcher.Demo) -> float:
-    stats = (Path(f"/proc/{node['pid']}/stat").read_text().rpartition(")")[2].split() for node in demo.nodes)
-    return sum(int(fields[11]) + int(fields[12]) for fields in stats) / TICKS_PER_SECOND
+    return sum(demo_cluster.cpu_seconds(node["pid"]) for node in demo.nodes)
 
 
 def resident_mib(demo: launcher.Demo) -> float:
