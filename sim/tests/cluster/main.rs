@@ -13,6 +13,7 @@
 //!     ├── stalls ── a leader whose disk stalls
 //!     ├── transaction_drill ── rare interleavings of transactions
 //!     ├── queue_drill ── failures while a record of a queue is in a particular state
+//!     ├── schedules ── the delay of a scheduled job under a new leader
 //!     ├── late_calls ── changes of offsets that a stalled link delivers late
 //!     ├── tiering ─ faults of the bucket, evictions and sweeps
 //!     ├── tier_drill ── failures between the upload of a record and its download
@@ -60,6 +61,7 @@ mod scenario;
 
 use cluster::{
     Cluster, Drill, QueueDrill, TierDrill, TransactionDrill, is_tiered, runs_late_calls,
+    runs_schedules,
 };
 use faults::State;
 use futures::FutureExt;
@@ -110,6 +112,9 @@ async fn simulate(run: Run) -> Summary {
     while trace.seconds() < time.as_secs_f64() {
         if runs_late_calls() {
             cluster.late_call_drill(totals.rounds).await;
+            totals.rounds += 1;
+        } else if runs_schedules() {
+            cluster.schedule_drill(totals.rounds).await;
             totals.rounds += 1;
         } else if !general_drills.is_empty() {
             for drill in &general_drills {

@@ -162,7 +162,7 @@ impl Cluster {
     }
 
     /// Cuts a node's power until the others have elected new leaders, and restores its links.
-    async fn replace_leader(&mut self, leader: u8) {
+    pub(super) async fn replace_leader(&mut self, leader: u8) {
         let node = NodeId(leader.into());
         self.end_process(node, Termination::PowerCut);
         sleep(BACKGROUND_TIME).await;
