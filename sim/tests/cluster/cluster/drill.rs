@@ -343,13 +343,12 @@ impl Cluster {
 
     async fn scrub(&mut self, node: NodeId, topic: &TopicName) {
         self.damage(node, topic, 1).await;
-        self.set_scrubbing(node, Some(DETECTION_TIME)).await;
-        self.await_healing(node, topic, "scrubbing did not find the corrupted record").await;
-        self.set_scrubbing(node, None).await;
+        self.scrub_until_intact(node, topic, "scrubbing did not find the corrupted record").await;
     }
 
-    /// Waits until the sealed segments of all replicas are intact.
-    async fn await_healing(&self, node: NodeId, topic: &TopicName, failure: &str) {
+    /// Scrubs until the sealed segments of all replicas are intact.
+    async fn scrub_until_intact(&self, node: NodeId, topic: &TopicName, failure: &str) {
+        self.set_scrubbing(node, Some(DETECTION_TIME)).await;
         let deadline = Instant::now() + 6 * DETECTION_TIME;
         let (group, replicas) = self.placement(node, topic);
         for machine in replicas.iter().map(|replica| &self.members[replica].machine) {
@@ -359,6 +358,7 @@ impl Cluster {
                 sleep(Duration::from_secs(1)).await;
             }
         }
+        self.set_scrubbing(node, None).await;
     }
 
     async fn set_scrubbing(&self, node: NodeId, interval: Option<Duration>) {
@@ -397,6 +397,8 @@ impl Cluster {
             let end = process.life.store.log(group).unwrap().state().next_offset;
             assert_eq!(end.get(), u64::from(before + after + 1), "log end on node {replica}");
         }
+        // A start reads only the end of a log. A loss in a sealed segment is like bit rot.
+        self.scrub_until_intact(node, topic, "a sealed segment still lacks its records").await;
         for offset in 0..before + after {
             self.assert_intact(node, topic, offset.into()).await;
         }
