@@ -4,16 +4,20 @@
 segments   A restart with many segments and idempotency keys, and a trim of half of the segments.
 keys       The compaction of many distinct keys with values of 60 bytes, and a restart after it.
 topics     The creation of many topics, one after another.
+ids        The memory of many transactional ids of 40 bytes.
 """
 
 import argparse
 import json
 import re
 import signal
+import socket
+import struct
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import launcher
@@ -22,6 +26,8 @@ from demo_cluster import MIB, TOPIC, Json, cpu_seconds, wait_until
 PARTITIONS = 10
 KEYS_PER_REQUEST = 5000
 SETTLING_SECONDS = 10
+CONNECTIONS = 16
+INIT_PRODUCER_ID = 22
 
 
 class Node:
@@ -118,12 +124,41 @@ def measure_topics(node: Node, count: int) -> None:
     print(f"{count:,} topics: {elapsed[-1]:.1f} s, or {elapsed[-1] / elapsed[(count - 1) // 10]:.1f} times as long as the first tenth")
 
 
+def register_ids(node: Node, numbers: range) -> None:
+    """Sends Kafka's `InitProducerId` for each id, because a client library would need a producer for each."""
+    host, port = node.cluster.kafka[1].rsplit(":", 1)
+    with socket.create_connection((host, int(port))) as connection:
+
+        def register(number: int) -> bool:
+            message = struct.pack(">hhih", INIT_PRODUCER_ID, 0, number, -1) + struct.pack(">h40si", 40, b"%040d" % number, 60_000)
+            connection.sendall(struct.pack(">i", len(message)) + message)
+            error_code: int = struct.unpack(">12xh10x", connection.recv(24, socket.MSG_WAITALL))[0]
+            return error_code == 0
+
+        for number in numbers:
+            wait_until("the id is registered", partial(register, number))
+
+
+def measure_ids(node: Node, count: int) -> None:
+    # The first id creates the coordinators, whose memory does not count.
+    register_ids(node, range(1))
+    before = node.counter("status", "VmRSS")
+    with ThreadPoolExecutor(CONNECTIONS) as pool:
+        list(pool.map(lambda first: register_ids(node, range(first, count, CONNECTIONS)), range(CONNECTIONS)))
+    print(f"{count:,} transactional ids: {(node.counter('status', 'VmRSS') - before) >> 10} MiB")
+
+
 def main() -> None:
-    figures = {"segments": (measure_segments, 20_000), "keys": (measure_keys, 2_000_000), "topics": (measure_topics, 2000)}
+    figures = {
+        "segments": (measure_segments, 20_000),
+        "keys": (measure_keys, 2_000_000),
+        "topics": (measure_topics, 2000),
+        "ids": (measure_ids, 100_000),
+    }
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("ottla", help="the binary to measure")
     parser.add_argument("figure", choices=list(figures))
-    parser.add_argument("--count", type=int, help="the segments [20000], keys [2000000] or topics [2000]")
+    parser.add_argument("--count", type=int, help="the segments [20000], keys [2000000], topics [2000] or ids [100000]")
     options = parser.parse_args()
     measure, count = figures[options.figure]
     with tempfile.TemporaryDirectory() as work, closing(launcher.Cluster(Path(work))) as cluster:
