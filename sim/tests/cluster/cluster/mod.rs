@@ -505,6 +505,11 @@ impl Cluster {
             if !moves.is_empty() {
                 return Some(format!("node {id} reports pending moves: {moves:?}"));
             }
+            // A removed voter becomes an observer first, and a later step drops it.
+            let observers = broker.cluster().metadata_quorum().observers;
+            if let Some((gone, _)) = observers.iter().find(|it| !self.nodes().contains(&it.0)) {
+                return Some(format!("node {id} still has node {gone} in the metadata group"));
+            }
         }
         let images = brokers.iter().map(|(_, broker)| broker.cluster().metadata());
         let images: Vec<_> = images.collect();
