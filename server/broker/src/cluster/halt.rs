@@ -19,7 +19,7 @@ use server_core::metadata::{Image, METADATA_GROUP};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::{State, Store, Table, codec};
+use storage::{State, Store, Table, codec, planted};
 use tokio::time::{Instant, sleep};
 
 const HALT_KEY: &[u8] = b"halt";
@@ -127,7 +127,8 @@ impl Cluster {
                 node.rejection(*peer).is_some_and(|it| it.code == RejectionCode::NotAdmitted)
             };
             let dialled = self.startup.initial_members.iter().copied().find(rejects);
-            if let Some(peer) = dialled.or(node.disk_mismatch().map(|(peer, _)| *peer)) {
+            let mismatch = node.disk_mismatch().filter(|_| !planted!(ReuseWipedId));
+            if let Some(peer) = dialled.or(mismatch.map(|(peer, _)| *peer)) {
                 self.halt(Halt::RejectedBy(peer));
             }
         }
