@@ -115,3 +115,17 @@ impl CommitTask {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::panic::catch_unwind;
+
+    #[test]
+    fn a_handle_can_be_used_inside_catch_unwind() {
+        let (commits, jobs) = Commits::new(TopicIds::default());
+        assert!(catch_unwind(|| drop(commits.clone())).is_ok());
+        assert!(catch_unwind(move || drop(commits)).is_ok());
+        assert!(jobs.is_closed());
+    }
+}

@@ -5,6 +5,7 @@ use crate::groups::{BoundCommit, Commit};
 use parking_lot::Mutex;
 use protocol::TopicPartition;
 use std::collections::BTreeMap;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::{Arc, OnceLock};
 use uuid::Uuid;
 
@@ -14,6 +15,11 @@ pub(super) type TopicId = Arc<OnceLock<Uuid>>;
 /// The ids of all assigned partitions. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub(super) struct TopicIds(Arc<Mutex<BTreeMap<TopicPartition, TopicId>>>);
+
+// `Commits` is unwind safe in the public API. Each change of the map is one insertion or removal,
+// so a panic cannot leave it inconsistent.
+impl UnwindSafe for TopicIds {}
+impl RefUnwindSafe for TopicIds {}
 
 impl TopicIds {
     pub(super) fn of(&self, partition: &TopicPartition) -> TopicId {
