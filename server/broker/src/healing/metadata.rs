@@ -1,6 +1,6 @@
 //! Heals the metadata log while the broker starts. Nothing else can run without it.
 
-use super::describe_wait;
+use super::advice::describe_wait;
 use raft::{Fault, Group, GroupSpec, Node, NodeId, Verdict};
 use server_core::metadata::{Image, METADATA_GROUP, MetadataMachine, Software};
 use std::io;

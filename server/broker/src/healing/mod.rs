@@ -3,6 +3,7 @@
 //! Healing deletes nothing, so it starts at once. A replica that it cannot heal is
 //! [replaced](crate::cluster), or waits until an operator accepts the loss.
 
+mod advice;
 mod metadata;
 pub(crate) mod tier;
 
@@ -14,7 +15,7 @@ use crate::routing::Router;
 use raft::{Cut, GroupHealth, GroupId, NodeId};
 use server_core::compaction::Progress;
 use server_core::config::LiveConfig;
-use server_core::metadata::{Image, METADATA_GROUP, Placement};
+use server_core::metadata::{METADATA_GROUP, Placement};
 use server_core::tasks::blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -122,7 +123,7 @@ impl Healer {
             }
             self.reopen(group);
         } else if self.verdicts.lock().insert(group, verdict.clone()).as_ref() != Some(&verdict) {
-            tracing::error!("{name}: {}", explain(&self.router.image(), group, &verdict));
+            tracing::error!("{name}: {}", self.advice(group, &verdict));
             // The remaining holes may be before the entries that the replica must apply.
             self.reopen(group);
         }
@@ -272,44 +273,16 @@ impl Healer {
                 let may_be_pack = matches!(verdict, Verdict::Lost(damage)
                     if damage.holes.first().is_some_and(|hole| hole.offsets.is_empty()));
                 let named = self.router.describe_loss(*group, None).filter(|_| may_be_pack);
-                let text = named.unwrap_or_else(|| explain(&self.router.image(), *group, verdict));
+                let text = named.unwrap_or_else(|| self.advice(*group, verdict));
                 *reason = format!("{reason}; {text}");
             }
         }
     }
-}
 
-fn explain(image: &Image, group: GroupId, verdict: &Verdict) -> String {
-    let damage = match verdict {
-        Verdict::Intact => return "the log is intact".to_owned(),
-        Verdict::Waiting { damage, is_purged: true, .. } => {
-            return format!(
-                "{damage}, and the other replicas have purged them; this replica purges them too \
-                 or is replaced, or see `ottla recover plan` if there is no leader"
-            );
-        }
-        Verdict::Waiting { damage, silent, .. } if damage.tail.is_some() => {
-            let wait = describe_wait(damage, silent);
-            return format!("{wait}; if every node runs and this lasts, see `ottla recover plan`");
-        }
-        Verdict::Waiting { damage, silent, .. } => return describe_wait(damage, silent),
-        Verdict::Lost(damage) => damage,
-    };
-    let offset =
-        damage.holes.first().map(|it| it.offsets.start).or(damage.tail.map(|it| it.offset));
-    let remedy = match image.group(group).zip(offset) {
-        Some(((topic, partition, ..), offset)) => {
-            format!(
-                "accept the loss with `ottla topic discard {topic} -p {partition} --offset {offset}`"
-            )
-        }
-        None if group == METADATA_GROUP => "see `ottla recover metadata`".to_owned(),
-        None => "see `ottla recover plan`".to_owned(),
-    };
-    format!("{damage}, and no other replica has them; {remedy}")
-}
-
-fn describe_wait(damage: &Damage, silent: &[NodeId]) -> String {
-    let nodes: Vec<String> = silent.iter().map(NodeId::to_string).collect();
-    format!("{damage}, and node {} may have them", nodes.join(" or "))
+    fn advice(&self, group: GroupId, verdict: &Verdict) -> String {
+        // Only a running replica reads from the tier.
+        let running = self.replicas.local_replica(group).filter(|_| self.is_running(group));
+        let uploaded_end = running.map_or(0, |partition| partition.tier().snapshot().end);
+        advice::explain(&self.router.image(), group, verdict, uploaded_end)
+    }
 }
