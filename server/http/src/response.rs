@@ -92,11 +92,12 @@ impl<'a> RecordError<'a> {
     /// Creates the error entry for a record sent to `partition`.
     pub(super) fn new(partition: u32, error: &'a Error, has_key: bool) -> Self {
         let ErrorProperties { code: error_code, retriable, .. } = error.row();
-        // If only some partitions know the key, an earlier attempt was partitioned differently.
-        let outcome = if error.kind == ErrorKind::KeyReused {
-            WriteOutcome::Unknown
-        } else {
-            outcome_of(error.kind, has_key)
+        let outcome = match error.kind {
+            // If only some partitions know the key, an earlier attempt was partitioned differently.
+            ErrorKind::KeyReused => WriteOutcome::Unknown,
+            // An earlier attempt may be in a successor of the topic that this node does not know.
+            ErrorKind::UnknownTopic if has_key => WriteOutcome::Unknown,
+            kind => outcome_of(kind, has_key),
         };
         Self { partition, offset: None, error_code, message: &error.message, retriable, outcome }
     }
@@ -105,10 +106,13 @@ impl<'a> RecordError<'a> {
 /// Returns the outcome of a failed write. With an idempotency key it covers all attempts, so it is
 /// unknown if the failure kept this one from looking for the others.
 const fn outcome_of(kind: ErrorKind, has_key: bool) -> WriteOutcome {
-    use ErrorKind::{NotAllowed, PartitionBroken, Unauthenticated};
+    use ErrorKind::{
+        ForeignOrigin, NotAllowed, PartitionBroken, Unauthenticated, UnknownCluster, WrongHost,
+    };
     let row = kind.row();
-    let may_hide_attempt =
-        row.retriable || matches!(kind, NotAllowed | PartitionBroken | Unauthenticated);
+    let is_turned_away =
+        matches!(kind, ForeignOrigin | NotAllowed | Unauthenticated | UnknownCluster | WrongHost);
+    let may_hide_attempt = row.retriable || is_turned_away || matches!(kind, PartitionBroken);
     if has_key && may_hide_attempt { WriteOutcome::Unknown } else { row.outcome }
 }
 
@@ -320,6 +324,26 @@ mod tests {
             (&headers[LOG_START_OFFSET], &headers[HIGH_WATERMARK]),
             (&HeaderValue::from(2), &HeaderValue::from(5))
         );
+    }
+
+    #[test]
+    fn with_a_key_an_error_that_hides_earlier_attempts_has_an_unknown_outcome() {
+        use WriteOutcome::{NotAppended, Unknown};
+        for (kind, of_request, of_record) in [
+            (ErrorKind::NotReady, Unknown, Unknown),
+            (ErrorKind::NotAllowed, Unknown, Unknown),
+            (ErrorKind::ForeignOrigin, Unknown, Unknown),
+            (ErrorKind::WrongHost, Unknown, Unknown),
+            (ErrorKind::UnknownCluster, Unknown, Unknown),
+            (ErrorKind::UnknownTopic, NotAppended, Unknown),
+            (ErrorKind::KeyReused, NotAppended, Unknown),
+            (ErrorKind::InvalidRecord, NotAppended, NotAppended),
+        ] {
+            let error = Error::new(kind, "");
+            assert_eq!(outcome_of(kind, false), NotAppended, "{kind:?}");
+            assert_eq!(outcome_of(kind, true), of_request, "{kind:?}");
+            assert_eq!(RecordError::new(0, &error, true).outcome, of_record, "{kind:?}");
+        }
     }
 
     #[tokio::test]

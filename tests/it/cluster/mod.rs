@@ -13,6 +13,7 @@ pub mod quorum;
 mod racks;
 mod recovery;
 pub mod slow_nodes;
+mod stale_metadata;
 mod stalls;
 pub mod start_stop;
 pub mod upgrade;

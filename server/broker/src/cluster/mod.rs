@@ -5,6 +5,7 @@
 //!     ├── changes ── planned and proposed by the controller, then awaited on every broker
 //!     │     ├── topic_plans, assignment ── new topics, partitions and settings
 //!     │     └── capacity ── the limit that open files put on replicas
+//!     ├── freshness ── asks the controller whether this node's metadata is current
 //!     ├── snapshots ── the brokers, disks and logs, as input for the planner
 //!     ├── claims ── topics that mirrors and restores write
 //!     ├── moves ── starts, lists and cancels replica moves
@@ -49,6 +50,7 @@ mod clocks;
 mod condition;
 mod differences;
 mod event_clock;
+mod freshness;
 mod halt;
 mod health;
 mod in_sync;
@@ -210,6 +212,9 @@ struct NodeMembershipState {
     /// Whether this node has applied all metadata that was committed before it started. Until then,
     /// an object that it does not know may still exist.
     caught_up: watch::Sender<bool>,
+    /// Lets one client request at a time ask the controller whether the metadata is current, so
+    /// that requests for a missing topic cannot crowd out changes.
+    confirmation_lock: Semaphore,
     /// Whether the replicas on this node have caught up with their leaders since it started.
     replica_catch_up: restart::CatchUp,
     /// The reason why the cluster rejects this node, if it does.
@@ -247,6 +252,7 @@ impl Cluster {
     ) -> Self {
         let membership = NodeMembershipState {
             caught_up: watch::Sender::new(false),
+            confirmation_lock: Semaphore::new(1),
             replica_catch_up: restart::CatchUp::new(),
             rejection: watch::Sender::new(None),
             halt: OnceLock::new(),

@@ -14,8 +14,7 @@ use raft::{GroupId, NodeId};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{BrokerState, Image, Move, MoveCause};
 use server_core::tasks::boxed;
-use std::sync::Arc;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 impl Cluster {
     /// Returns the moves that `request` would start, judged without the sizes of logs and disks.
@@ -76,22 +75,6 @@ impl Cluster {
     ) -> bool {
         let image = self.current_image(deadline).await;
         image.is_ok_and(|image| image.move_of(group).is_some_and(|it| it.since == since))
-    }
-
-    /// Returns an image that contains every change that was committed before this call.
-    pub(super) async fn current_image(&self, deadline: Instant) -> Result<Arc<Image>, Error> {
-        // An empty change returns the controller's current revision.
-        let noop = MoveRequest::Groups { moves: Vec::new(), cause: MoveCause::Operator };
-        let latest = self.change(Change::Move(noop), deadline).await?;
-        let mut images = self.router.images();
-        match timeout_at(deadline, images.wait_for(|image| image.revision() >= latest.revision))
-            .await
-        {
-            Ok(Ok(image)) => Ok(Arc::clone(&image)),
-            Ok(Err(_)) | Err(_) => {
-                Err(Error::new(ErrorKind::NotReady, "this node is behind the controller; retry"))
-            }
-        }
     }
 
     /// Records that the move that began at revision `since` is complete.

@@ -14,6 +14,7 @@
 //! A broker is also unsafe to stop while its TLS files would not let it return as it is.
 
 use super::Cluster;
+use super::freshness::METADATA_TIMEOUT;
 use super::log_ends::ReplicaLogEnds;
 use super::probe::Survey;
 use super::status::{ClusterStatusReports, pluralize};
@@ -27,8 +28,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The time the controller has to confirm that this node's metadata is current.
-const METADATA_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time followers have to reach the end of their leader's log.
 pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between checks of the followers' log ends.

@@ -208,6 +208,26 @@ async fn produce(
     query: &ProduceParams,
     request: Request,
 ) -> Result<Response, Error> {
+    let cluster = state.broker.cluster();
+    let keyed =
+        idempotence::has_key(request.headers()).then(|| (target.topic.clone(), cluster.metadata()));
+    let result = append_records(state, target, query, request).await;
+    // With a key, `not_appended` covers all attempts, and a node with newer metadata may have
+    // served an earlier one.
+    if let (Err(error), Some((topic, seen))) = (&result, &keyed)
+        && matches!(error.kind, ErrorKind::UnknownTopic | ErrorKind::UnknownPartition)
+    {
+        cluster.confirm_missing(topic, seen).await?;
+    }
+    result
+}
+
+async fn append_records(
+    state: &HttpState,
+    target: ProduceTarget,
+    query: &ProduceParams,
+    request: Request,
+) -> Result<Response, Error> {
     let (parts, body) = request.into_parts();
     let Parts { headers, .. } = &parts;
     let media = MediaType::from_content_type(headers, target.content_types)?;
