@@ -212,18 +212,20 @@ impl Store {
         let space = SpaceOptions { reserve: Some(0), ..SpaceOptions::default() };
         let store = Self::start(options, space, StoreMemory::MAX, machine_cores(), purpose)?;
         if store.findings().iter().any(|finding| finding.may_hide_loss) {
-            store.expect_committed_entries()?;
+            store.record_hidden_loss()?;
         }
         Ok(store)
     }
 
-    /// Gives each log that ends before its commit position a lost tail. That loss is certain, so
-    /// the log is repaired or skips offsets instead of reusing them.
-    fn expect_committed_entries(&self) -> io::Result<()> {
+    /// Records that any log may have gone back. One that ends before its commit position gets a
+    /// lost tail: that loss is certain, so the log is repaired or skips offsets instead of reusing
+    /// them.
+    fn record_hidden_loss(&self) -> io::Result<()> {
         for group in self.groups()? {
+            let log = UnopenedLog { shared: &self.inner.shared, group };
+            log.distrust()?;
             if let Some(row) = self.state().get(Table::Committed, &group_key(group))? {
                 let committed: Position = codec::decode(&row)?;
-                let log = UnopenedLog { shared: &self.inner.shared, group };
                 log.expect_entries(committed.index.next())?;
             }
         }

@@ -3,6 +3,7 @@
 //! A torn write looks like damage to the last acknowledged one, and a saved commit position may be
 //! ahead of the log. Both are normal after a power cut, so the log opens. The replica still votes
 //! for no log below those entries, including its own, while another voter may have them.
+//! After an operator has accepted damage to a file that all logs share, any entry may be missing.
 //!
 //! | condition | the floor is at most |
 //! |---|---|
@@ -11,11 +12,12 @@
 //! | a majority has been reachable for [`WAIT_MAX`] | the last entry that a majority has synced |
 
 use super::calls::Peer;
+use crate::adapter::log_store::blocking;
 use crate::group::handle::Group;
 use futures::future::join_all;
 use std::io;
 use std::time::Duration;
-use storage::{FlushPolicy, Log, Position};
+use storage::{FlushPolicy, Index, Log, Note, Position, Term};
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long a replica waits for entries that may exist nowhere. Without a limit, a power cut from
@@ -26,6 +28,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long a voter may take to respond, so that a hung one does not extend the wait by much.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Stands for the last entry of a log whose end is unknown.
+const UNKNOWN_END: Position = Position::new(Term::new(u64::MAX), Index::new(u64::MAX));
 
 /// The evidence of entries after the end of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,7 +46,9 @@ impl Doubt {
     pub(crate) fn detect(log: &Log, policy: FlushPolicy) -> io::Result<Option<Self>> {
         let committed = log.saved_committed()?;
         let synced = committed.filter(|_| policy == FlushPolicy::Always);
-        let last = committed.max(log.torn_end()).filter(|last| Some(*last) > log.state().last);
+        let unknown = log.note(Note::UnknownEnd)?.map(|_| UNKNOWN_END);
+        let last = committed.max(log.torn_end()).max(unknown);
+        let last = last.filter(|last| Some(*last) > log.state().last);
         Ok(last.map(|last| Self { last, synced }))
     }
 
@@ -69,10 +75,9 @@ impl Doubt {
             let lowered = floor.min(self.floor(ends.as_deref(), waited));
             if waited >= WAIT_MAX && lowered < floor && replica.log.state().last < floor {
                 tracing::warn!(
-                    "{}: continuing without the entries up to {}, which a crash has torn or lost; \
-                     no replica has provided them within {WAIT_MAX:?}",
+                    "{}: continuing without {}; no replica has provided them within {WAIT_MAX:?}",
                     group.name(),
-                    self.last.index
+                    self.describe()
                 );
             }
             floor = lowered;
@@ -81,6 +86,19 @@ impl Doubt {
             pause = PAUSE_MAX.min(2 * pause);
         }
         replica.set_doubted(None);
+        if self.last == UNKNOWN_END {
+            let log = replica.log.clone();
+            // A note that stays only makes the next start ask the other voters again.
+            drop(blocking(move || log.remove_note(Note::UnknownEnd)).await);
+        }
+    }
+
+    fn describe(self) -> String {
+        if self.last == UNKNOWN_END {
+            "any entries that the damaged disk has lost".to_owned()
+        } else {
+            format!("the entries up to {}, which a crash has torn or lost", self.last.index)
+        }
     }
 }
 
@@ -125,5 +143,15 @@ mod tests {
             let floor = doubt.floor(ends.as_deref(), waited);
             assert_eq!(floor, expected.map(at), "{doubt:?} {ends:?} {waited:?}");
         }
+    }
+
+    #[test]
+    fn a_replica_with_an_unknown_end_votes_only_for_the_most_recent_log() {
+        let at = |index| Some(Position::new(Term::new(2), Index::new(index)));
+        let doubt = Doubt { last: UNKNOWN_END, synced: at(3) };
+        assert_eq!(doubt.floor(None, Duration::ZERO), Some(UNKNOWN_END));
+        assert_eq!(doubt.floor(Some(&[at(5), at(12)]), Duration::ZERO), at(12));
+        assert_eq!(doubt.floor(Some(&[]), Duration::ZERO), None);
+        assert_eq!(doubt.floor(None, WAIT_MAX), at(3));
     }
 }

@@ -472,6 +472,12 @@ impl Log {
         self.core.note(note)
     }
 
+    /// Removes a value from the next flush of the state store on.
+    #[doc(hidden)]
+    pub fn remove_note(&self, note: Note) -> io::Result<()> {
+        self.core.remove_note(note)
+    }
+
     /// Returns the index range of each segment, in ascending order.
     pub fn segment_ranges(&self) -> Vec<Range<Index>> {
         self.core.segment_ranges()

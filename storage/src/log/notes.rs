@@ -26,6 +26,9 @@ pub enum Note {
     /// The terms of the active segment at a clean shutdown, if it had several. They are valid for
     /// every log that ends at their last position.
     ClosedTerms,
+    /// Present while the log may lack any number of acknowledged entries, because a file that all
+    /// logs share has lost writes.
+    UnknownEnd,
 }
 
 impl Note {
@@ -38,6 +41,7 @@ impl Note {
             Self::VoteFloor => b"vote-floor/",
             Self::SkippedTo => b"skipped-to/",
             Self::ClosedTerms => b"closed-terms/",
+            Self::UnknownEnd => b"unknown-end/",
         };
         [prefix, &group_key(group)].concat()
     }
@@ -52,6 +56,7 @@ pub(super) fn remove_notes(state: &State, group: GroupId) -> io::Result<()> {
         Note::VoteFloor,
         Note::SkippedTo,
         Note::ClosedTerms,
+        Note::UnknownEnd,
     ]
     .into_iter()
     .try_for_each(|note| state.delete(Table::Node, &note.key(group)))
@@ -109,10 +114,17 @@ impl LogCore {
         state.put(Table::Node, &note.key(self.group()), value)?;
         match note {
             Note::PassTimes | Note::ClosedAt | Note::ClosedTerms => Ok(()),
-            Note::Differences | Note::Damage | Note::VoteFloor | Note::SkippedTo => {
-                state.durable_flush()
-            }
+            Note::Differences
+            | Note::Damage
+            | Note::VoteFloor
+            | Note::SkippedTo
+            | Note::UnknownEnd => state.durable_flush(),
         }
+    }
+
+    pub(super) fn remove_note(&self, note: Note) -> io::Result<()> {
+        self.check()?;
+        self.shared.state.delete(Table::Node, &note.key(self.group()))
     }
 
     pub(super) fn note(&self, note: Note) -> io::Result<Option<Vec<u8>>> {

@@ -107,6 +107,24 @@ fn check_reads(log: &Log, model: &Model, lost: &BTreeSet<u64>) {
     }
 }
 
+#[test]
+fn a_read_of_a_log_that_cannot_open_reveals_the_holes_of_its_sealed_segments() {
+    let dir = tempfile::tempdir().unwrap();
+    let (model, segments) = write_log(dir.path(), EngineKind::Segment);
+    fs::remove_file(dir.path().join("journal")).unwrap();
+    fs::remove_file(segment_path(dir.path(), segments.last().unwrap())).unwrap();
+    let (index, frame) = frames(&model, &segments[0]).swap_remove(3);
+    let path = segment_path(dir.path(), &segments[0]);
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[frame.start + 100] ^= 1;
+    fs::write(path, bytes).unwrap();
+
+    let store = open(dir.path(), EngineKind::Segment);
+    assert!(!indexes(&find_damage(&store)).contains(&index));
+    assert!(!intact_indexes(&store).contains(&index));
+    assert!(indexes(&store.damage(GROUP).unwrap()).contains(&index));
+}
+
 fn check_seed(seed: u64) {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let dir = tempfile::tempdir().unwrap();

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 use storage::disk::RealDisk;
-use storage::{EngineKind, GroupId, Index, State, Store, StoreOptions, Table};
+use storage::{EngineKind, GroupId, Index, Note, State, Store, StoreOptions, Table};
 use tempfile::TempDir;
 
 const GROUP: GroupId = GroupId::new(3);
@@ -329,6 +329,22 @@ fn accepting_a_lost_journal_reuses_no_offset_that_is_known_to_be_committed() {
     let store = Store::open(store_options(&dir, EngineKind::Segment)).unwrap();
     assert!(store.log(GROUP).is_err());
     assert_eq!(store.damage(GROUP).unwrap().tail.unwrap().offset.get(), ENTRIES);
+}
+
+#[test]
+fn an_accepted_loss_marks_the_end_and_the_compaction_of_each_log_as_unknown() {
+    let dir = used_store(EngineKind::Segment, false).write();
+    let store = Store::open(store_options(&dir, EngineKind::Segment)).unwrap();
+    let log = store.log(GROUP).unwrap();
+    log.put_compaction_progress(b"done").unwrap();
+    assert_eq!(log.note(Note::UnknownEnd).unwrap(), None);
+    drop((log, store));
+    fs::remove_file(dir.path().join("journal")).unwrap();
+    assert!(open_or_accept(&dir, EngineKind::Segment).is_none());
+    let store = Store::open(store_options(&dir, EngineKind::Segment)).unwrap();
+    let log = store.log(GROUP).unwrap();
+    assert!(log.note(Note::UnknownEnd).unwrap().is_some());
+    assert_eq!(log.compaction_progress().unwrap(), None);
 }
 
 fn check_entries(seeds: u64) {

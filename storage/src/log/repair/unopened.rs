@@ -10,9 +10,10 @@ use crate::engine::RecoverError;
 use crate::hole::Damage;
 use crate::log::catalogue::{SealedSegmentMeta, SegmentRow};
 use crate::log::core::{durable_mark, put_durable_mark, row_key};
-use crate::log::known_damage::DamageNote;
+use crate::log::known_damage::{DamageNote, NOTED_MAX};
 use crate::log::notes::{Note, load_note, store_note};
 use crate::log::packed::packs_key;
+use crate::log::summaries::forget_contents;
 use crate::log::{LogCore, SharedLogResources};
 use crate::state::group_key;
 use crate::{GroupId, Index, Marker, Position, StoredEntry, Table, codec};
@@ -87,6 +88,16 @@ impl UnopenedLog<'_> {
         store_note(&self.shared.state, self.group, Note::Damage, note)
     }
 
+    /// Has the next examination survey a segment. No scrub reads a log that is not open, so its
+    /// repair would otherwise never learn of the damage.
+    fn suspect(self, segment: Index) -> io::Result<()> {
+        let mut note = self.note()?;
+        if note.segments.len() < NOTED_MAX {
+            note.segments.insert(segment);
+        }
+        self.save_note(&note)
+    }
+
     pub(super) fn read_intact(
         self,
         range: &Range<Index>,
@@ -95,11 +106,19 @@ impl UnopenedLog<'_> {
         let mut entries = Vec::new();
         let mut bytes = 0;
         for (bounds, survey) in self.layout()?.segments {
+            let is_surveyed = survey.is_some();
             let end = survey.map(|it| it.next().0).or(bounds.limit().map(|(end, _)| end));
             let end = end.unwrap_or_default().min(range.end);
-            if end <= range.start.max(bounds.id.first) {
+            let mut next = range.start.max(bounds.id.first);
+            if end <= next {
                 continue;
             }
+            let check_gap = |gap: Range<Index>| {
+                if !is_surveyed && !gap.is_empty() {
+                    // A full disk must not keep the intact entries from another replica.
+                    drop(self.suspect(bounds.id.first));
+                }
+            };
             for found in bounds.search(&self.shared.engine, range.start)? {
                 let found = found?;
                 if found.index() >= end {
@@ -109,8 +128,13 @@ impl UnopenedLog<'_> {
                 if bytes > bytes_max && !entries.is_empty() {
                     return Ok(entries);
                 }
-                entries.extend(found.into_entry());
+                if let Some(entry) = found.into_entry() {
+                    check_gap(next..entry.header.position.index);
+                    next = entry.header.position.index.next();
+                    entries.push(entry);
+                }
             }
+            check_gap(next..end);
         }
         Ok(entries)
     }
@@ -139,6 +163,12 @@ impl UnopenedLog<'_> {
 
     fn put_row(self, first: Index, row: &SegmentRow) -> io::Result<()> {
         self.shared.state.put(Table::Catalogue, &row_key(self.group, first), &codec::encode(row))
+    }
+
+    /// Durably records that the log may lack its last writes, which can include a compaction.
+    pub(crate) fn distrust(self) -> io::Result<()> {
+        forget_contents(&self.shared.state, self.group)?;
+        store_note(&self.shared.state, self.group, Note::UnknownEnd, Some(&()))
     }
 
     /// Durably records that the log had the entries below `durable`.
