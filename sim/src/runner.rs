@@ -81,6 +81,8 @@ impl Simulation {
     /// Runs one seed in this process.
     pub(crate) fn run(&self, case: Case, options: &Options) -> ExitCode {
         let dir = scratch_dir(std::process::id());
+        // A killed run with the same process id may have left its nodes' files.
+        drop(std::fs::remove_dir_all(&dir));
         std::fs::create_dir_all(&dir).unwrap();
         std::env::set_current_dir(&dir).unwrap();
         let Case { seed, minutes, only_faults: faults, .. } = case.clone();

@@ -66,6 +66,7 @@ impl Nodes {
             tasks: TaskTracker::new(),
         };
         nodes.start(&nodes.nodes()).await;
+        assert!(nodes.exits.is_empty(), "new nodes do not start: {:?}", nodes.exits);
         nodes
     }
 

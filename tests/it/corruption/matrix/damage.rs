@@ -70,13 +70,14 @@ impl Edit {
 }
 
 /// Stops the nodes and damages their files. `log` is the subject's directory below that of a node.
+/// Also returns the last entry if its destruction cannot be told from a torn write.
 pub async fn inflict(
     stage: &mut impl Stage,
     case: Case,
     seed: u64,
     nodes: &[u64],
     log: &Path,
-) -> Loss {
+) -> (Loss, Option<Frame>) {
     // After a power cut, the last frames may be only in the journal.
     let read_log = |node: &u64| {
         let (disk, dir) = stage.disk(*node);
@@ -92,7 +93,7 @@ pub async fn inflict(
         stage.stop(*node, stop).await;
     }
     if case.file.is_object() {
-        return damage_object(stage, case, &mut StdRng::seed_from_u64(seed));
+        return (damage_object(stage, case, &mut StdRng::seed_from_u64(seed)), None);
     }
     let mut copies: BTreeMap<u64, Vec<Frame>> = BTreeMap::new();
     for (rank, (node, segments)) in nodes.iter().zip(&logs).enumerate() {
@@ -113,7 +114,10 @@ pub async fn inflict(
     }
     let destroyed = copies.into_values().filter(|it| it.len() == nodes.len());
     let destroyed: Vec<Frame> = destroyed.map(|mut it| it.remove(0)).collect();
-    permitted_loss(case, stop, &destroyed, &logs[0])
+    let last = logs[0].iter().flat_map(|it| &it.frames).next_back().map(|it| it.index);
+    let may_be_torn = case.spread.is_everywhere() && matches!(stop, Stop::Kill | Stop::PowerCut);
+    let torn = destroyed.first().filter(|it| may_be_torn && Some(it.index) == last).cloned();
+    (permitted_loss(case, stop, &destroyed, &logs[0]), torn)
 }
 
 fn permitted_loss(case: Case, stop: Stop, destroyed: &[Frame], log: &[Segment]) -> Loss {

@@ -146,7 +146,11 @@ impl<S: Stage> Trial<'_, S> {
         }
         self.operator.has_crashed = matches!(self.case.stop(seed), Stop::Kill | Stop::PowerCut);
         let damaged = &nodes[..self.case.spread.damaged_nodes()];
-        self.operator.loss = damage::inflict(self.stage, self.case, seed, damaged, &self.log).await;
+        let (loss, torn) = damage::inflict(self.stage, self.case, seed, damaged, &self.log).await;
+        self.operator.loss = loss;
+        if let Some(entry) = torn {
+            self.model.give_up_torn(&entry);
+        }
         if has_stale_replica {
             self.stage.start(&nodes[..2]).await;
             sleep(ABSENCE).await;

@@ -4,7 +4,7 @@
 //! a write to the metadata sets a quota.
 
 use super::case::{Case, File, Subject};
-use super::files::{LABEL, number_after};
+use super::files::{Frame, LABEL, number_after};
 use super::stage::{Stage, until};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -188,6 +188,18 @@ impl Model {
     pub fn give_up_changes(&mut self, subject: Subject, from: u64) {
         for (_, item) in self.changes.range_mut(from..) {
             item.is_required &= subject != self.case.subject;
+        }
+    }
+
+    /// Accepts that the last entry vanishes as a torn write does, and that its offsets are reused.
+    pub fn give_up_torn(&mut self, entry: &Frame) {
+        if !entry.offsets.is_empty() {
+            self.give_up_records(entry.offsets.start, entry.offsets.end - 1);
+            self.end = entry.offsets.start;
+        }
+        match entry.write {
+            Some(write) => self.give_up_changes(self.case.subject, write),
+            None => self.may_redeliver = true,
         }
     }
 

@@ -96,6 +96,13 @@ impl Operator {
             self.commands.insert("recover apply");
         } else if advice.contains("ottla recover tier") && self.loss == Loss::AnyLog {
             self.recover_tier(stage).await;
+        } else if advice.contains("replaced by other entries") && self.loss != Loss::Nothing {
+            // The manual clears this report with a restart.
+            for node in stage.nodes().into_iter().filter(|node| is_broken(*node)) {
+                stage.stop(node, Stop::Clean).await;
+                stage.start(&[node]).await;
+            }
+            self.commands.insert("restart");
         }
         Ok(())
     }
