@@ -95,8 +95,7 @@ impl<'a> Healing<'a> {
         // The outline is read again, because the entries that were just filled in must stay too.
         let end = damage.at_end(&self.on_disk(Store::outline).await?).map(|end| end.entries.start);
         let replaced_end = end.filter(|_| self.is_end_replaced);
-        if let Some(hole) = damage.holes.first()
-            && cut.is_allowed(hole.entries.start, end)
+        if let Some(hole) = damage.holes.iter().find(|hole| cut.is_allowed(hole.entries.start, end))
             && let Some((from, floor)) = self.cut_at(hole, voted, replaced_end).await
         {
             self.on_disk(move |store, group| store.cut_damaged(group, from, floor)).await?;

@@ -178,7 +178,7 @@ impl Healer {
         let verdict = heal().await?;
         match self.replicas.local_replica(group) {
             Some(partition) if tier::fill(&self.replicas, &partition).await? => heal().await,
-            None if has_records && self.lacks_only_its_end(group, &verdict).await? => {
+            None if has_records && self.lacks_its_end(group, &verdict).await? => {
                 self.replace_end(group, &peers).await
             }
             Some(_) | None => Ok(verdict),
@@ -191,7 +191,13 @@ impl Healer {
         // Opening the log of a replica that was just removed would create it again.
         let is_hosted =
             self.router.image().placement(group).is_some_and(|it| it.is_on(self.router.id()));
-        if verdict == Verdict::Intact && is_hosted && !self.is_running(group) {
+        let is_cut = match &verdict {
+            Verdict::Intact => true,
+            Verdict::Waiting { damage, .. } | Verdict::Lost(damage) => {
+                !self.is_at_end(group, damage).await?
+            }
+        };
+        if is_cut && is_hosted && !self.is_running(group) {
             // A commit position within the cut would report the accepted loss again, as replaced
             // entries. The vote floor protects the entries until the leader has sent them.
             let store = self.replicas.store().clone();
@@ -205,15 +211,19 @@ impl Healer {
         Ok(verdict)
     }
 
-    /// Returns whether all holes of a waiting log are at its end. A cut there deletes no record,
-    /// so the leader may replace those entries like a lost tail. Nothing else can fill the hole if
-    /// the leader's stand-ins for discarded entries have a later term or other offsets.
-    async fn lacks_only_its_end(&self, group: GroupId, verdict: &Verdict) -> io::Result<bool> {
+    /// Returns whether a waiting log has a hole at its end. A cut there deletes no record, so the
+    /// leader may replace those entries like a lost tail. Nothing else can fill the hole if the
+    /// leader's stand-ins for discarded entries have a later term or other offsets. Earlier holes
+    /// must not delay the cut, because only a running replica can use the tier for them.
+    async fn lacks_its_end(&self, group: GroupId, verdict: &Verdict) -> io::Result<bool> {
         let Verdict::Waiting { damage, .. } = verdict else { return Ok(false) };
-        let Some(first) = damage.holes.first() else { return Ok(false) };
+        self.is_at_end(group, damage).await
+    }
+
+    async fn is_at_end(&self, group: GroupId, damage: &Damage) -> io::Result<bool> {
         let store = self.replicas.store().clone();
         let outline = blocking(move || store.outline(group)).await??;
-        Ok(damage.at_end(&outline).is_some_and(|end| end.entries.start == first.entries.start))
+        Ok(damage.at_end(&outline).is_some())
     }
 
     /// Waits until a healed replica runs again, and returns its group.
