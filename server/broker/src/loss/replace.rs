@@ -24,6 +24,9 @@ const WRITE_ENTRIES: usize = 4096;
 /// How long a discard waits for the partition to continue. It is then settled in the background.
 const SETTLE_WAIT: Duration = Duration::from_secs(15);
 const FORCE: &str = "to go on anyway, force the discard";
+/// The refusal of a replica that still waits for another copy.
+pub(super) const UNCONFIRMED: &str =
+    "the damaged entries may be intact on a replica or in a tier that could not be read";
 
 impl Serve<DiscardEntries> for Arc<Losses> {
     async fn serve(
@@ -247,9 +250,7 @@ fn omit_uploaded(planned: &mut Vec<Planned>, uploaded_end: u64) {
 /// Returns the reason to refuse a discard, if there is one.
 fn check(planned: &[Planned], is_lost: bool, call: DiscardEntries) -> Result<(), String> {
     if !is_lost && !call.ignores_silence {
-        return Err(format!(
-            "the damaged entries may be intact on a replica or in a tier that could not be read; {FORCE}"
-        ));
+        return Err(format!("{UNCONFIRMED}; {FORCE}"));
     }
     if planned.iter().any(|it| it.filling.is_overfull) {
         return Err(

@@ -2,6 +2,7 @@
 
 use super::Losses;
 use super::calls::{AcceptedLoss, Discard, DiscardEntries};
+use super::replace::UNCONFIRMED;
 use crate::routing::{NotServed, Serve, Target, outcome_unknown};
 use futures::future::BoxFuture;
 use protocol::TopicPartition;
@@ -36,7 +37,9 @@ impl Losses {
                 for &node in &target.candidates {
                     match self.discard_on(node, &target, call, deadline).await? {
                         Some(Discard::Done(loss)) => return Ok(loss),
-                        Some(Discard::Refused(reason)) => refusal = Some(reason),
+                        Some(Discard::Refused(reason)) => {
+                            refusal = Some(choose_refusal(refusal, reason))
+                        }
                         Some(Discard::Intact) => has_response = true,
                         None => {}
                     }
@@ -91,6 +94,12 @@ impl Losses {
     }
 }
 
+/// Returns the reason to report. A replica that waits for another must not hide why that one
+/// refuses, or the operator would force the discard without knowing what it risks.
+fn choose_refusal(earlier: Option<String>, later: String) -> String {
+    earlier.filter(|_| later.starts_with(UNCONFIRMED)).unwrap_or(later)
+}
+
 /// Returns `ignores_silence` and `accepts_doubts` for each pass over the replicas, so that a forced
 /// discard loses as little as possible.
 ///
@@ -102,5 +111,22 @@ fn passes(force: bool, are_all_heard: bool) -> &'static [(bool, bool)] {
         (false, _) => &[(false, false)],
         (true, false) => &[(true, false), (true, true)],
         (true, true) => &[(false, false), (false, true), (true, false), (true, true)],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_waiting_replica_does_not_hide_the_reason_of_another() {
+        for (earlier, later, expected) in [
+            (None, UNCONFIRMED, UNCONFIRMED),
+            (Some("doubt"), UNCONFIRMED, "doubt"),
+            (Some(UNCONFIRMED), "doubt", "doubt"),
+            (Some("doubt"), "overfull", "overfull"),
+        ] {
+            assert_eq!(choose_refusal(earlier.map(str::to_owned), later.to_owned()), expected);
+        }
     }
 }
