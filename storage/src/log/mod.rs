@@ -472,7 +472,7 @@ impl Log {
         self.core.note(note)
     }
 
-    /// Removes a value from the next flush of the state store on.
+    /// Durably removes a value.
     #[doc(hidden)]
     pub fn remove_note(&self, note: Note) -> io::Result<()> {
         self.core.remove_note(note)

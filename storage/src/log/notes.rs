@@ -124,7 +124,7 @@ impl LogCore {
 
     pub(super) fn remove_note(&self, note: Note) -> io::Result<()> {
         self.check()?;
-        self.shared.state.delete(Table::Node, &note.key(self.group()))
+        store_note::<()>(&self.shared.state, self.group(), note, None)
     }
 
     pub(super) fn note(&self, note: Note) -> io::Result<Option<Vec<u8>>> {
