@@ -38,7 +38,7 @@ impl Losses {
                     match self.discard_on(node, &target, call, deadline).await? {
                         Some(Discard::Done(loss)) => return Ok(loss),
                         Some(Discard::Refused(reason)) => {
-                            refusal = Some(choose_refusal(refusal, reason))
+                            refusal = Some(choose_refusal(refusal, reason));
                         }
                         Some(Discard::Intact) => has_response = true,
                         None => {}
