@@ -92,13 +92,12 @@ impl<'a> RecordError<'a> {
     /// Creates the error entry for a record sent to `partition`.
     pub(super) fn new(partition: u32, error: &'a Error, has_key: bool) -> Self {
         let ErrorProperties { code: error_code, retriable, .. } = error.row();
-        let outcome = match error.kind {
-            // If only some partitions know the key, an earlier attempt was partitioned differently.
-            ErrorKind::KeyReused => WriteOutcome::Unknown,
-            // An earlier attempt may be in a successor of the topic that this node does not know.
-            ErrorKind::UnknownTopic if has_key => WriteOutcome::Unknown,
-            kind => outcome_of(kind, has_key),
-        };
+        // If only some partitions know the key, an earlier attempt was partitioned differently. If
+        // the topic is gone, that attempt may be in a successor that this node does not know.
+        let may_be_stored = error.kind == ErrorKind::KeyReused
+            || (has_key && error.kind == ErrorKind::UnknownTopic);
+        let outcome =
+            if may_be_stored { WriteOutcome::Unknown } else { outcome_of(error.kind, has_key) };
         Self { partition, offset: None, error_code, message: &error.message, retriable, outcome }
     }
 }
