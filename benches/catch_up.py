@@ -11,6 +11,7 @@ import argparse
 import os
 import socket
 import struct
+import sys
 import tempfile
 import time
 from contextlib import ExitStack
@@ -18,7 +19,9 @@ from pathlib import Path
 
 import apache_kafka
 import launcher
-from peers.warmup import compiler_seconds
+
+sys.path.append(str(Path(__file__).resolve().parent / "peers"))
+from warmup import compiler_seconds
 
 MIB = 1 << 20
 # The part of each partition that is read.
