@@ -3,6 +3,7 @@
 
 use super::Cluster;
 use super::calls::Change;
+use super::freshness::METADATA_TIMEOUT;
 use super::snapshots::MEASURE_TIMEOUT;
 use crate::planner::requests::{self, MoveRequest};
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
@@ -187,7 +188,9 @@ impl Cluster {
         source: Member,
         condemned: &BTreeSet<Member>,
     ) -> Result<(), String> {
-        let image = self.image();
+        // Stale metadata may list other voters, and so hide a replica that cannot be replaced.
+        let current = self.current_image(Instant::now() + METADATA_TIMEOUT).await;
+        let image = current.map_err(|error| error.message)?;
         let voters = image.target_members(group).unwrap_or_default().voters;
         if !voters.contains(&source) {
             return Err("its replica is being moved away; cancel the move first".to_owned());
