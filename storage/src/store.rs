@@ -217,9 +217,9 @@ impl Store {
         Ok(store)
     }
 
-    /// Records that any log may have gone back. One that ends before its commit position gets a
-    /// lost tail: that loss is certain, so the log is repaired or skips offsets instead of reusing
-    /// them.
+    /// Marks every log as possibly truncated. A log that ends before its commit position also gets
+    /// a lost tail: that loss is certain, so the log is repaired or skips offsets instead of
+    /// reusing them.
     fn record_hidden_loss(&self) -> io::Result<()> {
         for group in self.groups()? {
             let log = UnopenedLog { shared: &self.inner.shared, group };

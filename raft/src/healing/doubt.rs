@@ -28,7 +28,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long a voter may take to respond, so that a hung one does not extend the wait by much.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Stands for the last entry of a log whose end is unknown.
+/// The sentinel position for a log whose last entry is unknown.
 const UNKNOWN_END: Position = Position::new(Term::new(u64::MAX), Index::new(u64::MAX));
 
 /// The evidence of entries after the end of a log.
@@ -88,7 +88,7 @@ impl Doubt {
         replica.set_doubted(None);
         if self.last == UNKNOWN_END {
             let log = replica.log.clone();
-            // A note that stays only makes the next start ask the other voters again.
+            // If the removal fails, the next start only queries the other voters again.
             drop(blocking(move || log.remove_note(Note::UnknownEnd)).await);
         }
     }

@@ -1,4 +1,4 @@
-//! A node that no longer receives metadata must not deny what another node has stored.
+//! A node with stale metadata must not report a stored request as `not_appended`.
 
 use crate::harness::embedded::{Cluster, eventually, stable_leaders};
 use crate::harness::http::send;

@@ -1,4 +1,4 @@
-//! Asks the controller whether this node's copy of the metadata is current.
+//! Checks with the controller that the local metadata is not stale.
 
 use super::Cluster;
 use super::calls::Change;
@@ -40,9 +40,9 @@ impl Cluster {
         }
     }
 
-    /// Confirms a request's finding that a topic, or one of its partitions, does not exist. `seen`
-    /// is the metadata at the start of the request. Fails with a retriable error if the finding may
-    /// be due to stale metadata.
+    /// Verifies an unknown-topic or unknown-partition error against the controller's metadata.
+    /// `seen` is the metadata at the start of the request. Returns a retriable error if stale
+    /// metadata may have caused the error.
     #[doc(hidden)]
     #[boxed]
     pub async fn confirm_missing(&self, name: &TopicName, seen: &Image) -> Result<(), Error> {

@@ -5,7 +5,7 @@
 //!     ├── changes ── planned and proposed by the controller, then awaited on every broker
 //!     │     ├── topic_plans, assignment ── new topics, partitions and settings
 //!     │     └── capacity ── the limit that open files put on replicas
-//!     ├── freshness ── asks the controller whether this node's metadata is current
+//!     ├── freshness ── checks that the local metadata is not stale
 //!     ├── snapshots ── the brokers, disks and logs, as input for the planner
 //!     ├── claims ── topics that mirrors and restores write
 //!     ├── moves ── starts, lists and cancels replica moves
@@ -212,8 +212,8 @@ struct NodeMembershipState {
     /// Whether this node has applied all metadata that was committed before it started. Until then,
     /// an object that it does not know may still exist.
     caught_up: watch::Sender<bool>,
-    /// Lets one client request at a time ask the controller whether the metadata is current, so
-    /// that requests for a missing topic cannot crowd out changes.
+    /// Serializes the staleness checks of client requests, so that requests for a missing topic
+    /// cannot starve metadata changes on the controller.
     confirmation_lock: Semaphore,
     /// Whether the replicas on this node have caught up with their leaders since it started.
     replica_catch_up: restart::CatchUp,

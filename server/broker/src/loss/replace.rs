@@ -24,7 +24,7 @@ const WRITE_ENTRIES: usize = 4096;
 /// How long a discard waits for the partition to continue. It is then settled in the background.
 const SETTLE_WAIT: Duration = Duration::from_secs(15);
 const FORCE: &str = "to go on anyway, force the discard";
-/// The refusal of a replica that still waits for another copy.
+/// The error of a replica that has not ruled out an intact copy.
 pub(super) const UNCONFIRMED: &str =
     "the damaged entries may be intact on a replica or in a tier that could not be read";
 

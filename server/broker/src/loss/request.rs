@@ -94,8 +94,8 @@ impl Losses {
     }
 }
 
-/// Returns the reason to report. A replica that waits for another must not hide why that one
-/// refuses, or the operator would force the discard without knowing what it risks.
+/// Selects the error to report. [`UNCONFIRMED`] has the lowest priority, because the other errors
+/// name the risk of a forced discard.
 fn choose_refusal(earlier: Option<String>, later: String) -> String {
     earlier.filter(|_| later.starts_with(UNCONFIRMED)).unwrap_or(later)
 }

@@ -88,8 +88,8 @@ impl UnopenedLog<'_> {
         store_note(&self.shared.state, self.group, Note::Damage, note)
     }
 
-    /// Has the next examination survey a segment. No scrub reads a log that is not open, so its
-    /// repair would otherwise never learn of the damage.
+    /// Marks a segment for the next [`Self::examine`]. The scrubber skips unopened logs, so the
+    /// damage would otherwise never be repaired.
     fn suspect(self, segment: Index) -> io::Result<()> {
         let mut note = self.note()?;
         if note.segments.len() < NOTED_MAX {
@@ -115,7 +115,7 @@ impl UnopenedLog<'_> {
             }
             let check_gap = |gap: Range<Index>| {
                 if !is_surveyed && !gap.is_empty() {
-                    // A full disk must not keep the intact entries from another replica.
+                    // The read must succeed on a full disk, because a peer may need these entries.
                     drop(self.suspect(bounds.id.first));
                 }
             };

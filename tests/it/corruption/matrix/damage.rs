@@ -70,7 +70,7 @@ impl Edit {
 }
 
 /// Stops the nodes and damages their files. `log` is the subject's directory below that of a node.
-/// Also returns the last entry if its destruction cannot be told from a torn write.
+/// Also returns the last entry if its damage is indistinguishable from a torn write.
 pub async fn inflict(
     stage: &mut impl Stage,
     case: Case,

@@ -191,7 +191,7 @@ impl Model {
         }
     }
 
-    /// Accepts that the last entry vanishes as a torn write does, and that its offsets are reused.
+    /// Allows the last entry to be truncated as a torn write, and its offsets to be reused.
     pub fn give_up_torn(&mut self, entry: &Frame) {
         if !entry.offsets.is_empty() {
             self.give_up_records(entry.offsets.start, entry.offsets.end - 1);
