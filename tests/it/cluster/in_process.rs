@@ -433,6 +433,25 @@ async fn a_cluster_is_unhealthy_until_all_initial_members_register() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restarted_node_reports_health_only_with_current_metadata() {
+    let mut cluster = Cluster::start(1).await;
+    for _ in 0..10 {
+        cluster.stop_node(0).await;
+        cluster.start_node(0).await;
+        let node = cluster.broker(0).cluster();
+        // A pause between the polls would usually miss the time before the node has caught up.
+        let healthy = async {
+            while !node.replication_health().await.healthy {
+                tokio::task::yield_now().await;
+            }
+        };
+        timeout(DEADLINE, healthy).await.expect("the node becomes healthy");
+        node.check_caught_up().unwrap();
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_a_wiped_disk_cannot_rejoin_under_its_old_id() {
     let mut cluster = Cluster::start(3).await;
     cluster.stop_node(2).await;

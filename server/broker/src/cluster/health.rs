@@ -2,6 +2,7 @@
 
 use super::blocked::Blocker;
 use super::certificates::add_to_health;
+use super::membership::NOT_CAUGHT_UP;
 use super::status::{ClusterStatusReports, in_sync, pluralize};
 use super::{Cluster, redundancy};
 use crate::planner::voters::desired_voter_count;
@@ -37,6 +38,8 @@ impl Cluster {
     #[doc(hidden)]
     #[boxed]
     pub async fn replication_health(&self) -> HealthReport {
+        // This is read first, so that it also holds for the image.
+        let has_caught_up = self.check_caught_up().is_ok();
         let image = self.image();
         let (status, differing, obstacles) = join3(
             self.gather_status(&image, None),
@@ -56,6 +59,9 @@ impl Cluster {
 
         if health.controller.is_none() {
             health.add_problem(Kind::NoController, self.describe_quorum_loss(&image));
+        } else if !has_caught_up {
+            // The report may lack topics and brokers, and this node still refuses some requests.
+            health.add_problem(Kind::Membership, NOT_CAUGHT_UP.to_owned());
         }
         for (kind, message) in summarize_lists(&health) {
             health.add_problem(kind, message);

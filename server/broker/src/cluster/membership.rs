@@ -26,6 +26,8 @@ const MEMBERSHIP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the controller waits for a new member to catch up before it considers other membership
 /// changes.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Why a node that has just started is neither ready nor healthy.
+pub(super) const NOT_CAUGHT_UP: &str = "this node has not caught up with the metadata yet";
 
 impl Cluster {
     /// Registers this node after each start, and again whenever the metadata about it is out of
@@ -367,7 +369,7 @@ impl Cluster {
         if self.controller().is_none() {
             reasons.push(self.describe_quorum_loss(&image));
         } else if !*self.membership.caught_up.borrow() {
-            reasons.push("this node has not caught up with the metadata yet".to_owned());
+            reasons.push(NOT_CAUGHT_UP.to_owned());
         }
         reasons.extend(self.replicas.reconciliation_backlog(&image));
         let broken = self.router.node().broken();
