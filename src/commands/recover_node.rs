@@ -8,7 +8,7 @@ use crate::cli::output::Output;
 use crate::cli::table::Table;
 use clap::Args;
 use serde::Serialize;
-use server::metadata::Identity;
+use server::metadata::{Identity, METADATA_GROUP};
 use std::io;
 use uuid::Uuid;
 
@@ -39,6 +39,9 @@ struct LogView {
     log: String,
     /// The offset from which acknowledged records may be missing.
     end: u64,
+    /// The metadata and the coordinators store commands, which have no offsets.
+    #[serde(skip)]
+    has_offsets: bool,
     missing: Vec<String>,
 }
 
@@ -73,7 +76,8 @@ fn describe(copy: &DirectoryCopy, identity: &Identity) -> io::Result<NodeView> {
     for group in copy.store.groups()? {
         let salvage = copy.store.salvage(group)?;
         let end = salvage.offsets.end.get();
-        logs.push(LogView { log: image.name_of(group), end, missing: salvage.gaps });
+        let has_offsets = group != METADATA_GROUP && !image.is_coordinator(group);
+        logs.push(LogView { log: image.name_of(group), end, has_offsets, missing: salvage.gaps });
     }
     Ok(NodeView {
         node: identity.node.0,
@@ -92,7 +96,8 @@ fn format_node(view: &NodeView) -> String {
     }
     let mut table = Table::new(["LOG", "END", "KNOWN LOSS"]).right_align([1]);
     for log in &view.logs {
-        table.row([log.log.clone(), log.end.to_string(), log.missing.join(", ")]);
+        let end = if log.has_offsets { log.end.to_string() } else { "-".to_owned() };
+        table.row([log.log.clone(), end, log.missing.join(", ")]);
     }
     let next = if view.recovered {
         format!("The loss is accepted. Start node {node}; it reports any log that needs more.")

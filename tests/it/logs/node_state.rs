@@ -1,6 +1,6 @@
 //! Damage to the files that all logs of a node share is repaired, or refused with a way forward.
 
-use crate::harness::cli::{ottla_json, run_on_node};
+use crate::harness::cli::{ottla_json, run_on_node, stdout_at};
 use crate::harness::{Cluster, Options};
 use serde_json::{Value, json};
 use std::fs;
@@ -40,6 +40,11 @@ async fn a_single_node_keeps_its_records_whichever_shared_file_is_lost() {
     cluster.kill(0);
     fs::remove_file(dir.join("journal")).unwrap();
     let plan = ottla_json(&cluster, 0, &["recover", "node", "--data", data]).await;
+    let args = ["recover", "node", "--data", data];
+    let table = stdout_at(&cluster.nodes[0].http, &args).await;
+    let end_of = |log: &str| table.lines().find_map(|it| it.strip_prefix(log)).map(str::trim);
+    assert_eq!(end_of("the metadata"), Some("-"), "{table}");
+    assert_eq!(end_of("t-0").map(str::parse), Some(Ok(RECORDS)), "{table}");
     assert_refuses_to_start(&mut cluster, "ottla recover node").await;
     let id = plan["cluster"].as_str().unwrap();
     ottla_json(&cluster, 0, &["recover", "node", "--data", data, "--cluster", id]).await;

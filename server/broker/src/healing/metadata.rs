@@ -43,13 +43,14 @@ pub(crate) async fn open_metadata(
                 continue;
             }
             Verdict::Waiting { damage, silent, .. } if damage.tail.is_some() => format!(
-                "{}; keep this directory and start the other nodes. If a majority has lost the end \
-                 of this log, run `ottla recover metadata --damaged NODES` on the node that has not",
+                "{}; keep this directory, and make sure that the other nodes run and are reachable. \
+                 If a majority has lost the end of this log, run `ottla recover metadata --damaged \
+                 NODES` on the node that has not",
                 describe_wait(&damage, &silent)
             ),
             Verdict::Waiting { damage, silent, .. } => format!(
-                "{}; keep this directory and start the other nodes, or see `ottla recover metadata` \
-                 if they are lost",
+                "{}; keep this directory, and make sure that the other nodes run and are reachable. \
+                 If they are lost, see `ottla recover metadata`",
                 describe_wait(&damage, &silent)
             ),
             Verdict::Lost(damage) => format!(
