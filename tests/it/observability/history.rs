@@ -44,7 +44,7 @@ async fn check_faults(pauses: &[bool]) {
         .await;
         let election = history.events.iter().rfind(is_election).unwrap();
         assert_eq!(reports_of_outage(&history, id, election.at_ms).len(), 1, "{history:#?}");
-        faults.push((id, now_ms()));
+        faults.push((id, election.at_ms));
         if *is_pause {
             cluster.resume(victim);
         } else {
@@ -82,9 +82,10 @@ fn reports_of_outage(history: &History, id: u64, at_ms: i64) -> Vec<&EventView> 
     let is_return = |it: &EventView| {
         it.text == format!("responding again: node {id}") || (it.kind == "started" && it.node == id)
     };
-    let earlier = history.events.iter().rev().filter(|it| it.at_ms <= at_ms);
-    let since_return = earlier.take_while(|it| !is_return(it));
-    since_return.filter(|it| it.text == format!("not responding: node {id}")).collect()
+    let next_return = history.events.iter().position(|it| it.at_ms > at_ms && is_return(it));
+    let until_return = &history.events[..next_return.unwrap_or(history.events.len())];
+    let outage = until_return.iter().rev().take_while(|it| !is_return(it));
+    outage.filter(|it| it.text == format!("not responding: node {id}")).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
