@@ -317,6 +317,21 @@ fn the_journal_is_replayed_into_a_segment_with_a_damaged_header() {
 }
 
 #[test]
+fn a_flipped_header_bit_costs_no_tail_if_only_the_journal_has_the_entries() {
+    let mut files = used_store(EngineKind::Segment, false);
+    let name = format!("segments/{GROUP}/{:020}.log", 0);
+    files.bytes(&name)[4096..].fill(0);
+    for byte in [0, 20, 40, 50] {
+        let mut files = files.clone();
+        files.bytes(&name)[byte] ^= 1;
+        let dir = files.write();
+        let store = Store::open(store_options(&dir, EngineKind::Segment)).unwrap();
+        assert_eq!(store.salvage(GROUP).unwrap().offsets.end.get(), ENTRIES);
+        assert_eq!(store.damage(GROUP).unwrap().tail, None, "byte {byte}");
+    }
+}
+
+#[test]
 fn accepting_a_lost_journal_reuses_no_offset_that_is_known_to_be_committed() {
     let dir = used_store(EngineKind::Segment, false).write();
     let store = Store::open(store_options(&dir, EngineKind::Segment)).unwrap();

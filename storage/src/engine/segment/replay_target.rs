@@ -4,7 +4,7 @@
 //! An unsealed file is therefore left with an end within a frame, which marks its tail as lost.
 
 use super::frame::ChecksumSeed;
-use super::header::{FileHeader, FileHeaderOutcome};
+use super::header::FileHeader;
 use super::search::FileSearch;
 use crate::disk::Disk;
 use crate::engine::{ListedSegment, SegmentId};
@@ -50,7 +50,7 @@ impl ReplayTarget {
                 Ok(())
             };
         }
-        let is_foreign = matches!(FileHeader::read(&*file)?, FileHeaderOutcome::Header(_));
+        let is_foreign = FileHeader::read_corrected(&*file)?.is_some();
         let Some(ListedSegment { base_offset, .. }) = listed.filter(|_| !is_foreign) else {
             return Ok(());
         };

@@ -6,7 +6,8 @@
 //! | one byte of a frame header | the byte is corrected from the two checksums |
 //! | a frame header between intact frames | it is derived from its record batch, which has a checksum of its own |
 //! | anything else among the frames | the search continues at the next valid frame header |
-//! | the file header | the seed is computed from the two checksums of a frame |
+//! | one bit of the file header | the bit is corrected from the header's checksum |
+//! | anything else in the file header | the seed is computed from the two checksums of a frame |
 //!
 //! A recycled file has the batches of another log after its own. A batch alone is therefore never
 //! trusted: each reconstruction is confirmed by a checksum under the file's seed.
@@ -50,10 +51,13 @@ impl FileSearch {
     /// Starts at the file's first frame. Returns `None` if no frame can be verified, or if the file
     /// belongs to another segment.
     pub(super) fn open(file: Arc<dyn DiskFile>, segment: SegmentId) -> io::Result<Option<Self>> {
-        let outcome = FileHeader::read(&*file)?;
+        let is_header_intact = matches!(FileHeader::read(&*file)?, FileHeaderOutcome::Header(_));
+        // After a power cut, the file may have no frame yet from which to compute the seed.
+        let header = FileHeader::read_corrected(&*file)?;
         let mut search = Self::with_seed(file, ChecksumSeed::from_raw(0), segment.first)?;
-        if let FileHeaderOutcome::Header(FileHeader { id, salt, .. }) = outcome {
+        if let Some(FileHeader { id, salt, .. }) = header {
             search.seed = ChecksumSeed::from_salt(salt);
+            let search = if is_header_intact { search } else { search.in_need_of_rewrite() };
             return Ok((id == segment).then_some(search));
         }
         let found = search.find(HEADER_BYTES, |position, bytes| search.seed_at(position, bytes))?;

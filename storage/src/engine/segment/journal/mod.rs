@@ -523,9 +523,6 @@ fn spare_intact_frames(file: &dyn DiskFile, writes: &mut JournaledWrites) -> io:
 
 /// Returns the seed of a segment's file. A damaged file header must not cost the journaled writes.
 fn seed_of(file: &Arc<dyn DiskFile>, segment: SegmentId) -> io::Result<Option<ChecksumSeed>> {
-    if let Some(header) = FileHeader::read_corrected(&**file)? {
-        return Ok((header.id == segment).then(|| ChecksumSeed::from_salt(header.salt)));
-    }
     let search = FileSearch::open(Arc::clone(file), segment)?;
     Ok(search.as_ref().map(FileSearch::seed))
 }
