@@ -70,14 +70,14 @@ impl Edit {
 }
 
 /// Stops the nodes and damages their files. `log` is the subject's directory below that of a node.
-/// Also returns the last entry if its damage is indistinguishable from a torn write.
+/// Also returns the last entries if their damage is indistinguishable from a torn write.
 pub async fn inflict(
     stage: &mut impl Stage,
     case: Case,
     seed: u64,
     nodes: &[u64],
     log: &Path,
-) -> (Loss, Option<Frame>) {
+) -> (Loss, Vec<Frame>) {
     // After a power cut, the last frames may be only in the journal.
     let read_log = |node: &u64| {
         let (disk, dir) = stage.disk(*node);
@@ -93,7 +93,7 @@ pub async fn inflict(
         stage.stop(*node, stop).await;
     }
     if case.file.is_object() {
-        return (damage_object(stage, case, &mut StdRng::seed_from_u64(seed)), None);
+        return (damage_object(stage, case, &mut StdRng::seed_from_u64(seed)), Vec::new());
     }
     let mut copies: BTreeMap<u64, Vec<Frame>> = BTreeMap::new();
     for (rank, (node, segments)) in nodes.iter().zip(&logs).enumerate() {
@@ -116,7 +116,11 @@ pub async fn inflict(
     let destroyed: Vec<Frame> = destroyed.map(|mut it| it.remove(0)).collect();
     let last = logs[0].iter().flat_map(|it| &it.frames).next_back().map(|it| it.index);
     let may_be_torn = case.spread.is_everywhere() && matches!(stop, Stop::Kill | Stop::PowerCut);
-    let torn = destroyed.first().filter(|it| may_be_torn && Some(it.index) == last).cloned();
+    // A lost page leaves zeros in several entries. No crash shortens or removes a file.
+    let is_torn = may_be_torn
+        && destroyed.last().map(|it| it.index) == last
+        && (destroyed.len() == 1 || (case.harm, case.place) == (Harm::Zeroed, Place::Payload));
+    let torn = if is_torn { destroyed.clone() } else { Vec::new() };
     (permitted_loss(case, stop, &destroyed, &logs[0]), torn)
 }
 
@@ -174,7 +178,16 @@ fn damage_segment(
     };
     let edit = Edit::within(case, bytes, target, rng);
     edit.apply(disk, path);
-    let after = edit.applied_to(bytes).unwrap_or_default();
+    // A power cut can leave every frame in the journal alone. Without its header, such a file is
+    // indistinguishable from one that was erased, together with writes that bypassed the journal.
+    let stored = files::read(disk, path).unwrap_or_default();
+    let is_stored = |it: &Frame| {
+        let range = it.header.start..it.payload.end;
+        stored.get(range.clone()) == bytes.get(range)
+    };
+    let is_blank = (case.harm, case.place) == (Harm::Zeroed, Place::FileHeader)
+        && !frames.iter().any(is_stored);
+    let after = edit.applied_to(bytes).filter(|_| !is_blank).unwrap_or_default();
     let is_changed = |range: &Range<usize>| after.get(range.clone()) != bytes.get(range.clone());
     // A batch has its own length and checksum, and one wrong bit of a header can be found.
     // Both need the position of the header, which damage to the frames before it can hide.

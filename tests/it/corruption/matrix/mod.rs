@@ -148,8 +148,8 @@ impl<S: Stage> Trial<'_, S> {
         let damaged = &nodes[..self.case.spread.damaged_nodes()];
         let (loss, torn) = damage::inflict(self.stage, self.case, seed, damaged, &self.log).await;
         self.operator.loss = loss;
-        if let Some(entry) = torn {
-            self.model.give_up_torn(&entry);
+        for entry in torn.iter().rev() {
+            self.model.give_up_torn(entry);
         }
         if has_stale_replica {
             self.stage.start(&nodes[..2]).await;

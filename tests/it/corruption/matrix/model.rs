@@ -191,7 +191,7 @@ impl Model {
         }
     }
 
-    /// Allows the last entry to be truncated as a torn write, and its offsets to be reused.
+    /// Allows an entry at the end to be truncated as a torn write, and its offsets to be reused.
     pub fn give_up_torn(&mut self, entry: &Frame) {
         if !entry.offsets.is_empty() {
             self.give_up_records(entry.offsets.start, entry.offsets.end - 1);
