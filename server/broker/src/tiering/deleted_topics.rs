@@ -109,13 +109,9 @@ impl Tiering {
                 continue;
             }
             let path = format!("{}/{DELETED_FILE}", self.directory_of(id));
-            match self.remote().check_exists(&path).await {
-                Ok(()) if self.is_keeper() => {
-                    self.remote().delete(&path).await?;
-                    tracing::warn!(path, "removed the deletion mark of a topic that exists");
-                }
-                Ok(()) | Err(ObjectError::Missing) => {}
-                Err(error) => return Err(error),
+            if self.remote().exists(&path).await? && self.is_keeper() {
+                self.remote().delete(&path).await?;
+                tracing::warn!(path, "removed the deletion mark of a topic that exists");
             }
         }
         Ok(())

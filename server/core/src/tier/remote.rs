@@ -139,6 +139,25 @@ impl RemoteTier {
         self.request(REQUEST_TIMEOUT, self.store()?.get(path, 0..1)).await.map(drop)
     }
 
+    /// Returns whether an object exists. Its absence does not count as a failed request.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn exists(&self, path: &str) -> Result<bool, ObjectError> {
+        Ok(self.get_if_present(path, 0..1).await?.is_some())
+    }
+
+    async fn get_if_present(
+        &self,
+        path: &str,
+        range: Range<u64>,
+    ) -> Result<Option<Bytes>, ObjectError> {
+        let get = self.store()?.get(path, range).map(|read| match read {
+            Err(StoreError::NotFound) => Ok(None),
+            read => read.map(Some),
+        });
+        self.request(REQUEST_TIMEOUT, get.boxed()).await
+    }
+
     #[boxed]
     pub async fn list(
         &self,
@@ -165,11 +184,7 @@ impl RemoteTier {
         decode: fn(&[u8]) -> io::Result<T>,
     ) -> Result<Option<T>, ObjectError> {
         let read = async || {
-            let get = self.store()?.get(path, 0..SMALL_OBJECT_BYTES_MAX).map(|read| match read {
-                Err(StoreError::NotFound) => Ok(None),
-                read => read.map(Some),
-            });
-            let bytes = self.request(REQUEST_TIMEOUT, get.boxed()).await?;
+            let bytes = self.get_if_present(path, 0..SMALL_OBJECT_BYTES_MAX).await?;
             let decoded = bytes.map(|bytes| decode(&bytes)).transpose();
             decoded.map_err(|error| ObjectError::Damaged(error.to_string()))
         };
