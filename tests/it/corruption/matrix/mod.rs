@@ -150,6 +150,7 @@ impl<S: Stage> Trial<'_, S> {
         self.operator.loss = loss;
         for entry in torn.iter().rev() {
             self.model.give_up_torn(entry);
+            self.end_index = self.end_index.min(entry.index);
         }
         if has_stale_replica {
             self.stage.start(&nodes[..2]).await;
