@@ -1,7 +1,7 @@
 //! Reads every intact batch of a damaged log, and names what is missing.
 //!
 //! The segments alone suffice. If the store has the node's state, that adds where the log began and
-//! ended. Records can be both in a [pack](crate::pack) and in their original entries, and each
+//! ended. Records can be both in a [pack] and in their original entries, and each
 //! offset is taken from the best source that is left.
 
 use crate::engine::repair::Condition;

@@ -39,7 +39,7 @@ impl Partition {
         self.state.discarded()
     }
 
-    /// Records discarded offsets, and has all replicas [adopt](super::losses) this leader's state.
+    /// Records discarded offsets, and has all replicas adopt this leader's state (see `losses`).
     #[boxed]
     pub async fn settle_loss(&self, discarded: &[Range<u64>], deadline: Instant) -> Outcome {
         // The lost entries may have included the last trim.
