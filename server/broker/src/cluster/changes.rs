@@ -196,6 +196,9 @@ impl Cluster {
                     return Ok(ChangeResult { revision: image.revision(), groups, created });
                 }
             };
+            if let MetadataChangeCall::Registration(call) = change {
+                self.liveness.record_registration(call.broker.id);
+            }
             let descriptors =
                 |node| self.liveness.descriptors(node).unwrap_or_else(capacity::descriptor_limit);
             capacity::check(&image, &command, descriptors)?;

@@ -81,6 +81,13 @@ impl Liveness {
         }
     }
 
+    /// Counts a registration as the response of a broker that no poll has reached yet. A new topic
+    /// would otherwise avoid that broker until the next poll. Later registrations do not count,
+    /// because a broker that can only send repeats them.
+    pub(super) fn record_registration(&self, broker: NodeId) {
+        self.state().last_response.entry(broker).or_insert_with(Instant::now);
+    }
+
     /// Returns a broker's limit on open files, if it has reported one.
     pub(super) fn descriptors(&self, broker: NodeId) -> Option<usize> {
         self.state().descriptors.get(&broker).copied()
@@ -301,6 +308,16 @@ impl Cluster {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_first_registration_counts_as_a_response() {
+        let (liveness, broker) = (Liveness::default(), NodeId(2));
+        liveness.record_registration(broker);
+        assert!(liveness.has_responded(broker));
+        tokio::time::advance(POLL_TIMEOUT).await;
+        liveness.record_registration(broker);
+        assert!(!liveness.has_responded(broker));
+    }
 
     #[test]
     fn peer_counts_as_controller_until_it_reports_otherwise() {
