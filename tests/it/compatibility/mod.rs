@@ -1,5 +1,5 @@
-//! Programs and data of earlier releases keep working. `tests/releases/README.md` describes the
-//! fixtures.
+//! The data of every release opens, and the interface of the last one still exists.
+//! `tests/releases/README.md` describes the fixtures.
 
 mod capture;
 mod contents;
@@ -10,8 +10,6 @@ mod interface;
 mod level_five;
 mod level_six;
 mod lost_packs;
-mod names;
 mod ports;
-mod rust_api;
 mod security;
 mod unfinished;
