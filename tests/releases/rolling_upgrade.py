@@ -304,10 +304,15 @@ def require_parked(load: Load, node: int, receipt: str) -> None:
     load.until("the lock is extended", lambda: load.call(node, "POST", "/v1/queues/parked/extend", locked) == {"results": ["ok"]})
 
 
+def highest_level(binary: str) -> int:
+    return int(json.loads(subprocess.check_output([binary, "version", "--format", "json"]))["feature_level"])
+
+
 def run(cluster: Cluster, old: str, new: str) -> None:
     for node in NODES:
         cluster.start_version(node, old)
     assert cluster.ottla(old, "cluster", "health", "--exit-when-healthy").returncode == 0
+    assert cluster.ottla(old, "cluster", "finalize").returncode == 0
     for topic, partitions in (("load", PARTITIONS), ("atomic", PARTITIONS), ("across", PARTITIONS), ("parked", 1)):
         assert cluster.ottla(old, "topic", "create", topic, "-p", str(partitions)).returncode == 0
     assert cluster.ottla(old, "queue", "create", "jobs", "-t", "load", "--lock", "10s").returncode == 0
@@ -341,7 +346,9 @@ def run(cluster: Cluster, old: str, new: str) -> None:
         load.make_progress()
         receipt = park_records(load)
         before = level()
-        newest = json.loads(subprocess.check_output([new, "version", "--format", "json"]))["feature_level"]
+        assert before == highest_level(old), "the old cluster is not finalized"
+        # Until the new version adds a level, finalizing changes nothing and refuses no version.
+        newest = highest_level(new)
         for binary in (new, old, new):
             for node in NODES:
                 restart(node, binary)

@@ -2,8 +2,8 @@
 
 use super::contents::{self, append};
 use super::deployment::{Binary, Deployment, Layout, TIER_DIR, release_dir};
-use super::{interface, level_five, level_six};
-use serde_json::json;
+use super::{interface, level_five, level_seven, level_six};
+use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,25 +12,66 @@ use std::process::Command;
 const LAST_VALUE: &str = "written just before the power cut";
 /// The bytes at the start of the journal that change when it is reused.
 const JOURNAL_HEADER_BYTES: usize = 36;
+/// A high level finds the repetitions between the replicas.
+const ZSTD_LEVEL: i32 = 19;
+
+/// Returns the name and the binary of the release to capture, and creates its directory.
+pub fn capture_target() -> (String, Binary) {
+    let env_var = |name| std::env::var(name).expect("run tests/releases/capture");
+    let release = env_var("RELEASE_NAME");
+    fs::create_dir_all(release_dir(&release)).unwrap();
+    (release, Binary::at(Path::new(&env_var("RELEASE_BINARY"))))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "it writes a fixture: tests/releases/capture runs it"]
+async fn write_release_interface() {
+    let (release, binary) = capture_target();
+    let text = interface::capture(&binary).await;
+    fs::write(release_dir(&release).join("interface.txt"), text).unwrap();
+}
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "it writes fixtures: tests/releases/capture runs it"]
-async fn write_release_fixtures() {
-    let env_var = |name| std::env::var(name).expect("run tests/releases/capture");
-    let release = env_var("RELEASE_NAME");
-    let binary = Binary::at(Path::new(&env_var("RELEASE_BINARY")));
-    fs::create_dir_all(release_dir(&release)).unwrap();
-    let text = interface::capture(&binary).await;
-    fs::write(release_dir(&release).join("interface.txt"), text).unwrap();
+async fn write_release_data() {
+    let (release, binary) = capture_target();
     for layout in Layout::ALL {
-        write_data(&release, binary.clone(), layout).await;
+        write_data(&release, binary.clone(), layout, None).await;
     }
 }
 
-async fn write_data(release: &str, binary: Binary, layout: Layout) {
+/// Writes clusters that run the release, and are still at the feature level before its own.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "it writes fixtures: tests/releases/capture runs it"]
+async fn write_release_unfinalized() {
+    let (release, binary) = capture_target();
+    let output = binary.command().args(["version", "--format", "json"]).output().unwrap();
+    let version: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let level = version["feature_level"].as_u64().unwrap() - 1;
+    let folder = format!("{release}/unfinalized");
+    fs::create_dir_all(release_dir(&folder)).unwrap();
+    for layout in Layout::ALL.into_iter().filter(|it| it.engine == "segment") {
+        write_data(&folder, binary.clone(), layout, Some(level)).await;
+    }
+}
+
+/// Bootstraps an empty cluster at a feature level, and stops it. It keeps that level when its nodes
+/// return without the limit, as after an upgrade.
+async fn bootstrap_at(deployment: &mut Deployment, level: u64) {
+    let options = deployment.cluster.options.clone();
+    deployment.cluster.options = options.clone().with_flag("--feature-level", level);
+    deployment.start().await;
+    deployment.stop().await;
+    deployment.cluster.options = options;
+}
+
+async fn write_data(release: &str, binary: Binary, layout: Layout, level: Option<u64>) {
     let mut deployment = Deployment::prepare(binary, layout);
     if deployment.binary.has_flag("--secure") {
         deployment.secure(None);
+    }
+    if let Some(level) = level {
+        bootstrap_at(&mut deployment, level).await;
     }
     deployment.start().await;
     let mut client_state = contents::fill(&deployment).await;
@@ -39,10 +80,14 @@ async fn write_data(release: &str, binary: Binary, layout: Layout) {
         client_state["due_ms"] = level_five::schedule_jobs(&deployment).await.into();
         client_state["schema"] = level_five::register_schemas(&deployment).await;
     }
-    let has_level_six = deployment.get("/v1/cluster").await["feature_level"].as_u64() >= Some(6);
+    let level = deployment.get("/v1/cluster").await["feature_level"].as_u64();
+    let has_level_six = level >= Some(6);
     if has_level_six {
         level_six::control_jobs(&deployment).await;
         level_six::fill_tier(&deployment).await;
+    }
+    if level >= Some(7) {
+        client_state["level_seven"] = level_seven::fill(&deployment).await;
     }
     if layout.nodes == 1 {
         contents::force_checkpoints(&deployment).await;
@@ -86,7 +131,7 @@ pub fn archive(deployment: &Deployment, other_dir: Option<&str>) -> Vec<u8> {
         .output()
         .unwrap();
     assert!(tar.status.success(), "{}", String::from_utf8_lossy(&tar.stderr));
-    zstd::encode_all(tar.stdout.as_slice(), 0).unwrap()
+    zstd::encode_all(tar.stdout.as_slice(), ZSTD_LEVEL).unwrap()
 }
 
 /// Returns the journals and segment files of the nodes that have a journal, with their current

@@ -140,27 +140,32 @@ async fn produce_samples(deployment: &Deployment) {
 }
 
 async fn join_groups(deployment: &Deployment) {
-    let member = json!({
-        "member_id": "m1", "instance_id": "host-1", "topics": ["orders"], "session_timeout_ms": SESSION_MS,
-        "auto_commit": false,
-    });
     let offsets = json!({ "offsets": [
         { "topic": "orders", "partition": 0, "offset": 1 },
         { "topic": "orders", "partition": 1, "offset": 4, "metadata": "a note" },
     ]});
     deployment.call(Method::PUT, "/v1/groups/billing/offsets", &offsets).await;
-    deployment.call(Method::POST, "/v1/groups/billing/members", &member).await;
-    eventually("the member owns its partitions", async || {
-        let path = "/v1/groups/billing/members/m1/heartbeat";
-        let generation = deployment.call(Method::POST, path, &json!({})).await["generation"].take();
-        let acknowledgement = json!({ "generation": generation });
-        let assignment = deployment.call(Method::POST, path, &acknowledgement).await;
-        (assignment["assigned"].as_array()?.len() == 2).then_some(())
-    })
-    .await;
+    join_group(deployment, "billing", "orders", 2).await;
     if deployment.binary.has_flag("--kafka") {
         join_classic_group(deployment).await;
     }
+}
+
+/// Adds the member `m1` to a group, and waits until it owns all partitions of the topic.
+pub async fn join_group(deployment: &Deployment, group: &str, topic: &str, partitions: usize) {
+    let member = json!({
+        "member_id": "m1", "instance_id": "host-1", "topics": [topic], "session_timeout_ms": SESSION_MS,
+        "auto_commit": false,
+    });
+    deployment.call(Method::POST, &format!("/v1/groups/{group}/members"), &member).await;
+    let path = &format!("/v1/groups/{group}/members/m1/heartbeat");
+    eventually("the member owns its partitions", async || {
+        let generation = deployment.call(Method::POST, path, &json!({})).await["generation"].take();
+        let acknowledgement = json!({ "generation": generation });
+        let assignment = deployment.call(Method::POST, path, &acknowledgement).await;
+        (assignment["assigned"].as_array()?.len() == partitions).then_some(())
+    })
+    .await;
 }
 
 /// Leaves a static member of the classic protocol and its offsets behind.

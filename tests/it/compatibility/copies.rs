@@ -1,5 +1,6 @@
 //! Backups and mirrored topics that an earlier release wrote are restored and continued.
 
+use super::capture::capture_target;
 use super::data::unpack;
 use super::deployment::{Binary, Deployment, Layout, release_dir};
 use super::level_five::{YEAR_MS, avro_schema};
@@ -8,7 +9,6 @@ use crate::harness::records::now_ms;
 use crate::harness::transactions::TransactionalProducer;
 use crate::harness::{Cluster, Options, eventually};
 use serde_json::json;
-use std::path::Path;
 use std::process::Command;
 
 /// The settings of a compacted topic in which one large record triggers compaction, in every
@@ -46,6 +46,11 @@ async fn backups_and_mirrors_written_by_e3ae931c_can_be_continued() {
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_and_mirrors_written_by_1acc75d7_can_be_continued() {
     assert_copies_continue("1acc75d7").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backups_and_mirrors_written_by_5a6de9b2_can_be_continued() {
+    assert_copies_continue("5a6de9b2").await;
 }
 
 async fn has_level(site: &Site, level: u64) -> bool {
@@ -144,8 +149,7 @@ async fn write_transactions(source: &Site) -> TransactionalProducer {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "it writes a fixture: tests/releases/capture runs it"]
 async fn write_release_backup_and_mirror_fixtures() {
-    let env_var = |name| std::env::var(name).expect("run tests/releases/capture");
-    let binary = Binary::at(Path::new(&env_var("RELEASE_BINARY")));
+    let (release, binary) = capture_target();
     let ((mut source, _source_files), (mut target, _target_files)) =
         tokio::join!(start_site(&binary, None), start_site(&binary, None));
     let dir = tempfile::tempdir().unwrap();
@@ -217,5 +221,5 @@ async fn write_release_backup_and_mirror_fixtures() {
     let tar = tar.args(["backups", "source", "target"]).current_dir(dir.path()).output().unwrap();
     assert!(tar.status.success(), "{tar:?}");
     let archive = zstd::encode_all(tar.stdout.as_slice(), 0).unwrap();
-    std::fs::write(release_dir(&env_var("RELEASE_NAME")).join("copies.tar.zst"), archive).unwrap();
+    std::fs::write(release_dir(&release).join("copies.tar.zst"), archive).unwrap();
 }

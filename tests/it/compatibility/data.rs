@@ -2,7 +2,8 @@
 
 use super::contents::{self, PASSWORD, append, idempotent_requests};
 use super::deployment::{Binary, Deployment, Layout};
-use super::{level_five, level_six, unfinished};
+use super::{level_five, level_seven, level_six, unfinished};
+use crate::harness::records::now_ms;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::fs;
@@ -36,6 +37,15 @@ release!(written_by_b5cbde0, Release { name: "b5cbde0", feature_level: 1, topics
 release!(written_by_0ca5845a, Release { name: "0ca5845a", feature_level: 3, topics: 7 });
 release!(written_by_e3ae931c, Release { name: "e3ae931c", feature_level: 5, topics: 12 });
 release!(written_by_1acc75d7, Release { name: "1acc75d7", feature_level: 6, topics: 14 });
+release!(written_by_5a6de9b2, Release { name: "5a6de9b2", feature_level: 7, topics: 16 });
+
+/// Clusters that run 0.6.0, and have not finalized the upgrade to it.
+mod written_by_5a6de9b2_at_level_six {
+    use super::Release;
+
+    const RELEASE: Release = Release { name: "5a6de9b2/unfinalized", feature_level: 6, topics: 14 };
+    release!(@ RELEASE; one_segment_node 0, three_killed_segment_nodes 1);
+}
 
 async fn assert_opens_without_loss(release: Release, layout: Layout) {
     let Release { name: release, feature_level, topics } = release;
@@ -55,6 +65,7 @@ async fn assert_opens_without_loss(release: Release, layout: Layout) {
         level_six::check_manifests(&deployment).await;
     }
 
+    let opened_ms = now_ms();
     deployment.start().await;
     if feature_level >= 5 {
         level_five::check_repacked(&deployment).await;
@@ -73,6 +84,9 @@ async fn assert_opens_without_loss(release: Release, layout: Layout) {
     }
     if client_state.get("receipt").is_some() {
         unfinished::check_transactions(&deployment).await;
+    }
+    if feature_level >= 7 {
+        level_seven::check_payments(&deployment, &client_state["level_seven"]).await;
     }
 
     // The repeated requests appended nothing, and finishing the upgrade loses nothing.
@@ -100,6 +114,12 @@ async fn assert_opens_without_loss(release: Release, layout: Layout) {
         level_six::check_jobs(&deployment).await;
         let deleted_topic_id = client_state["deleted_topic_id"].as_str().unwrap();
         level_six::check_ownership(&deployment, deleted_topic_id).await;
+    }
+    if feature_level >= 7 {
+        let kept = &client_state["level_seven"];
+        level_seven::check_payments(&deployment, kept).await;
+        level_seven::check_reset(&deployment, kept).await;
+        level_seven::check_history(&deployment, kept, opened_ms).await;
     }
 }
 

@@ -137,33 +137,38 @@ impl Deployment {
         self.cluster.wait_until_healthy().await;
     }
 
+    /// Returns the command that starts a node.
+    pub fn server_command(&self, node: usize) -> Command {
+        let mut command = self.binary.command();
+        let default_command = self.cluster.command(node);
+        let mut args = default_command.get_args();
+        while let Some(arg) = args.next() {
+            if arg == "--kafka" && !self.binary.has_flag("--kafka") {
+                args.next();
+            } else {
+                command.arg(arg);
+            }
+        }
+        let optional = [
+            ("--cluster-secret-file", self.file("secret")),
+            ("--disk-reserve-bytes", "4096".to_owned()),
+            ("--balance-every-ms", "0".to_owned()),
+            ("--tier-location", self.data().join(TIER_DIR).display().to_string()),
+        ];
+        for (flag, value) in optional.iter().filter(|(flag, _)| self.binary.has_flag(flag)) {
+            command.args([flag, value.as_str()]);
+        }
+        if self.is_secure {
+            let folder = self.file(&format!("security/node-{}", node + 1));
+            command.args(["--secure", &folder, "--allow-plaintext"]);
+        }
+        command
+    }
+
     /// Starts some nodes, and waits until they are ready.
     pub async fn start_nodes(&mut self, nodes: &[usize]) {
         for &node in nodes {
-            let mut command = self.binary.command();
-            let default_command = self.cluster.command(node);
-            let mut args = default_command.get_args();
-            while let Some(arg) = args.next() {
-                if arg == "--kafka" && !self.binary.has_flag("--kafka") {
-                    args.next();
-                } else {
-                    command.arg(arg);
-                }
-            }
-            let optional = [
-                ("--cluster-secret-file", self.file("secret")),
-                ("--disk-reserve-bytes", "4096".to_owned()),
-                ("--balance-every-ms", "0".to_owned()),
-                ("--tier-location", self.data().join(TIER_DIR).display().to_string()),
-            ];
-            for (flag, value) in optional.iter().filter(|(flag, _)| self.binary.has_flag(flag)) {
-                command.args([flag, value.as_str()]);
-            }
-            if self.is_secure {
-                let folder = self.file(&format!("security/node-{}", node + 1));
-                command.args(["--secure", &folder, "--allow-plaintext"]);
-            }
-            self.cluster.start_node_with(node, command);
+            self.cluster.start_node_with(node, self.server_command(node));
         }
         for &node in nodes {
             let ready = async || {

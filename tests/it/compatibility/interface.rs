@@ -1,4 +1,4 @@
-//! The commands, flags, routes, JSON fields and metrics of earlier releases still exist.
+//! The commands, flags, routes, JSON fields and metrics of the last release still exist.
 //!
 //! An interface is a list of subjects, each with the names that it offers. `interface.txt` has one
 //! `subject: names` per line.
@@ -14,10 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 type Interface = BTreeMap<String, BTreeSet<String>>;
 
-/// The one conflict between the releases, in which the later one wins. In REST Proxy v2 responses a
-/// record header was `{name, value, encoding}` in `86fdaec`, and has been Karapace's `{key, value}`
-/// with a base64 value since.
-const SUPERSEDED: &[(&str, &str)] = &[("86fdaec", "headers.name"), ("86fdaec", "headers.encoding")];
+/// The last release.
+const RELEASE: &str = "5a6de9b2";
 /// The depth to which the fields of nested schemas are listed.
 const SCHEMA_DEPTH_MAX: usize = 8;
 /// The commands whose JSON output is compared.
@@ -47,30 +45,24 @@ const OUTPUTS: &[&str] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn everything_that_a_release_offered_still_exists() {
+async fn everything_that_the_last_release_offered_still_exists() {
     let mut current = runtime_interface(&Binary::current()).await;
     let mut command = ottla::Cli::command();
     command.build();
     parsed_commands(&command, "ottla", &mut current);
+    let text = std::fs::read_to_string(release_dir(RELEASE).join("interface.txt")).unwrap();
+    for kind in ["command", "output", "route", "request", "response", "metric", "settings"] {
+        assert!(text.lines().any(|line| line.starts_with(kind)), "{RELEASE} lists no {kind}");
+    }
     let mut missing = Vec::new();
-    for release in ["86fdaec", "b5cbde0", "0ca5845a", "e3ae931c", "1acc75d7"] {
-        let text = std::fs::read_to_string(release_dir(release).join("interface.txt")).unwrap();
-        for kind in ["command", "output", "route", "request", "response", "metric", "settings"] {
-            assert!(text.lines().any(|line| line.starts_with(kind)), "{release} lists no {kind}");
-        }
-        for line in text.lines() {
-            let (subject, names) = line.split_once(':').unwrap();
-            let Some(current_names) = current.get(subject) else {
-                missing.push(format!("{release}: {subject}"));
-                continue;
-            };
-            let is_superseded =
-                |name| subject.starts_with("response GET") && SUPERSEDED.contains(&(release, name));
-            let removed = names
-                .split_whitespace()
-                .filter(|name| !current_names.contains(*name) && !is_superseded(*name));
-            missing.extend(removed.map(|name| format!("{release}: {subject}: {name}")));
-        }
+    for line in text.lines() {
+        let (subject, names) = line.split_once(':').unwrap();
+        let Some(current_names) = current.get(subject) else {
+            missing.push(subject.to_owned());
+            continue;
+        };
+        let removed = names.split_whitespace().filter(|name| !current_names.contains(*name));
+        missing.extend(removed.map(|name| format!("{subject}: {name}")));
     }
     assert!(missing.is_empty(), "these no longer exist:\n{}", missing.join("\n"));
 }

@@ -126,7 +126,7 @@ pub async fn check_repacked(deployment: &Deployment) {
     }
 }
 
-async fn connect(deployment: &Deployment) -> Session {
+pub async fn connect(deployment: &Deployment) -> Session {
     let nodes = deployment.cluster.nodes.iter();
     Session::connect(&nodes.map(|node| node.kafka.clone()).collect::<Vec<_>>()).await
 }

@@ -3,7 +3,8 @@
 //! The certificates in the fixture expire, so no test needs one of them to be valid. A node does
 //! not check the dates of a trusted CA.
 
-use super::deployment::{Binary, release_dir};
+use super::capture::capture_target;
+use super::deployment::release_dir;
 use crate::security::life_cycle::folder::{Folder, verdict};
 use crate::security::life_cycle::pki::{Identity, holder};
 use server::security::folder::ClusterFolder;
@@ -13,8 +14,8 @@ use std::process::Command;
 
 /// The last release that recorded no serial numbers and gave all CAs of a cluster one subject.
 const RELEASE: &str = "e3ae931c";
-/// The first release that recorded every certificate that it issued.
-const RECORDING_RELEASE: &str = "1acc75d7";
+/// The releases that recorded every certificate that they issued.
+const RECORDING_RELEASES: [&str; 2] = ["1acc75d7", "5a6de9b2"];
 const ARCHIVE: &str = "security.tar.zst";
 const CLUSTER: &str = "6f9619ff-8b86-4d11-b42d-00c04fc964ff";
 
@@ -23,8 +24,7 @@ const CLUSTER: &str = "6f9619ff-8b86-4d11-b42d-00c04fc964ff";
 #[test]
 #[ignore = "it writes fixtures: tests/releases/capture runs it"]
 fn write_release_security() {
-    let env_var = |name| std::env::var(name).expect("run tests/releases/capture");
-    let binary = Binary::at(Path::new(&env_var("RELEASE_BINARY")));
+    let (release, binary) = capture_target();
     let dir = tempfile::tempdir().unwrap();
     let run = |args: &str| {
         let mut command = binary.command();
@@ -49,8 +49,7 @@ fn write_release_security() {
         .output()
         .unwrap();
     assert!(tar.status.success(), "{tar:?}");
-    let target = release_dir(&env_var("RELEASE_NAME"));
-    fs::create_dir_all(&target).unwrap();
+    let target = release_dir(&release);
     fs::write(target.join(ARCHIVE), zstd::encode_all(tar.stdout.as_slice(), 0).unwrap()).unwrap();
 }
 
@@ -65,7 +64,7 @@ fn unpack(release: &str, dir: &Path) {
 
 #[test]
 fn an_earlier_directory_still_issues_and_revokes() {
-    for release in [RELEASE, RECORDING_RELEASE] {
+    for release in RECORDING_RELEASES.into_iter().chain([RELEASE]) {
         let dir = tempfile::tempdir().unwrap();
         unpack(release, dir.path());
         let folder = ClusterFolder::open(dir.path()).unwrap();
@@ -76,13 +75,15 @@ fn an_earlier_directory_still_issues_and_revokes() {
 
 #[test]
 fn a_revocation_ends_the_overwritten_certificates_that_an_earlier_release_recorded() {
-    let folder = Folder::empty();
-    unpack(RECORDING_RELEASE, folder.path());
-    assert!(!folder.run("list").contains("may be incomplete"));
-    assert_eq!(folder.listed("gone", "state"), ["revoked"]);
-    for (kind, name) in [("user", "shop"), ("node", "2")] {
-        folder.run(&format!("revoke --{kind} {name}"));
-        assert_eq!(folder.listed(name, "state"), ["revoked"; 2]);
+    for release in RECORDING_RELEASES {
+        let folder = Folder::empty();
+        unpack(release, folder.path());
+        assert!(!folder.run("list").contains("may be incomplete"));
+        assert_eq!(folder.listed("gone", "state"), ["revoked"]);
+        for (kind, name) in [("user", "shop"), ("node", "2")] {
+            folder.run(&format!("revoke --{kind} {name}"));
+            assert_eq!(folder.listed(name, "state"), ["revoked"; 2]);
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 mod divergence;
 mod spreading;
-mod tamper;
+pub mod tamper;
 
 use crate::harness::cli::run_on_node;
 use crate::harness::{Cluster, eventually, on_engines};
