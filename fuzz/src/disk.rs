@@ -113,9 +113,9 @@ fn read_headers(engine: &impl Engine, headers: &[Header]) -> Vec<Header> {
         let from = actual.last().map_or(SEGMENT.first, |last| last.position.index.next());
         let entries = engine.read(SEGMENT, from, 1000).expect("recovery validated the entries");
         assert!(!entries.is_empty(), "entry {from} is missing");
-        let header_entries =
+        let listed =
             engine.headers(SEGMENT, from, entries.len()).expect("recovery validated the entries");
-        assert!(header_entries.iter().map(|it| it.header).eq(entries.iter().map(|it| it.header)));
+        assert!(listed.into_iter().eq(entries.iter().map(|it| it.header)));
         actual.extend(entries.iter().map(|entry| entry.header));
     }
     actual

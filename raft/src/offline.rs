@@ -42,14 +42,14 @@ fn last_membership(log: &Log, start: Index, end: Index) -> io::Result<Option<Sto
     let mut next = start;
     let mut found = None;
     while next < end {
-        let entries =
+        let headers =
             log.headers(next..end, usize::try_from(HEADERS_PER_READ).unwrap_or(usize::MAX))?;
-        let Some(last) = entries.last() else { break };
-        next = last.header.position.index.next();
-        let is_membership = |entry: &StoredEntry| entry.header.kind == EntryKind::Membership;
-        found = entries.into_iter().rfind(is_membership).or(found);
+        let Some(last) = headers.last() else { break };
+        next = last.position.index.next();
+        found = headers.into_iter().rfind(|header| header.kind == EntryKind::Membership).or(found);
     }
-    Ok(found)
+    let Some(index) = found.map(|header| header.position.index) else { return Ok(None) };
+    Ok(log.entries(index..index.next(), 1)?.pop())
 }
 
 /// Returns the last vote stored in a log.

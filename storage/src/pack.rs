@@ -158,9 +158,9 @@ pub fn is_index(kind: EntryKind, payload: &[u8]) -> bool {
     has_magic(kind, payload, *INDEX_MAGIC)
 }
 
-/// Returns whether a read of headers returns only the start of this entry's payload, because all of
-/// it may be large.
-pub(crate) fn is_cut_in_headers(header: &Header) -> bool {
+/// Returns whether a read of prefixes returns only the start of this entry's payload, because all
+/// of it may be large.
+pub(crate) fn is_cut_in_prefixes(header: &Header) -> bool {
     let is_longer_than_trim = usize::try_from(header.payload_len) != Ok(PACK_MAGIC.len());
     header.kind == EntryKind::Data || (header.kind == EntryKind::Trim && is_longer_than_trim)
 }

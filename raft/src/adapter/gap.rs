@@ -179,12 +179,12 @@ pub(crate) fn may_close_gap(log: &Log, applied: Option<Index>) -> io::Result<boo
     let mut next = applied.map_or(Index::ZERO, Index::next);
     let end = log.state().last.map_or(next, |last| last.index.next());
     while next < end {
-        let entries = log.headers(next..end, HEADERS_PER_READ)?;
-        let Some(last) = entries.last() else { break };
-        if entries.iter().any(|it| matches!(it.header.kind, EntryKind::Trim | EntryKind::Command)) {
+        let headers = log.headers(next..end, HEADERS_PER_READ)?;
+        let Some(last) = headers.last() else { break };
+        if headers.iter().any(|it| matches!(it.kind, EntryKind::Trim | EntryKind::Command)) {
             return Ok(true);
         }
-        next = last.header.position.index.next();
+        next = last.position.index.next();
     }
     Ok(false)
 }

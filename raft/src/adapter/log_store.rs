@@ -3,7 +3,7 @@
 //! A group's appends, truncations and votes go through one queue in order, so a vote becomes
 //! durable only after every earlier append (a newer vote releases the previous leader's pending
 //! responses). Reads for replication include payloads and are bounded in bytes. Reads for applying
-//! entries return only headers.
+//! entries verify the payloads, and return only the headers of batches.
 
 use crate::adapter::config::{
     AssignedOffsets, Entry, LogId, Membership, ProposedData, Types, Vote, log_id, position,
@@ -69,7 +69,7 @@ impl LogStore {
         let mut next = range.start;
         while next < range.end {
             let read =
-                self.replica.log.headers(Index::new(next)..Index::new(range.end), HEADERS_MAX)?;
+                self.replica.log.prefixes(Index::new(next)..Index::new(range.end), HEADERS_MAX)?;
             let Some(last) = read.last() else { break };
             next = last.header.position.index.next().get();
             for stored in read {

@@ -1,6 +1,7 @@
 //! Computes a checkpoint that a replica has not kept, by replaying its log from the purge point.
 //!
-//! The replay sees the entries as compaction has left them, as a new replica does.
+//! The replay sees the entries as compaction has left them, as a new replica does. It fails at a
+//! damaged entry, because the result becomes the snapshot of every later replica.
 
 use crate::adapter::applied::{AppliedState, invalid_data};
 use crate::adapter::checkpoint::Checkpoint;

@@ -140,8 +140,8 @@ impl Replica {
         *self.doubted.lock().expect(UNPOISONED) = floor;
     }
 
-    /// Verifies the sealed entries that are not applied yet. Applying an entry reads only its batch
-    /// header, which no checksum covers by itself. Blocks on the disk.
+    /// Verifies the sealed entries that are not applied yet, so that a replica does not win an
+    /// election only to stop at them. Blocks on the disk.
     pub(crate) fn verify_unapplied(&self) -> io::Result<()> {
         let mut next = self.watermark.borrow().applied.map_or(Index::ZERO, Index::next);
         let end = self.log.sealed_from(next).last().map_or(next, |last| last.next());

@@ -192,16 +192,10 @@ pub trait Engine: Send + Sync + 'static {
         bytes_max: usize,
     ) -> io::Result<Vec<StoredEntry>>;
 
-    /// Reads at most `count_max` entry headers starting at `from`. Non-data entries include their
-    /// verified payload. Data entries include only the record batch header, which cannot be
-    /// verified against the frame's CRC on its own. Packs and their indexes are cut to the same
-    /// length.
-    fn headers(
-        &self,
-        segment: SegmentId,
-        from: Index,
-        count_max: usize,
-    ) -> io::Result<Vec<StoredEntry>>;
+    /// Reads at most `count_max` entry headers starting at `from`. It returns no byte of a payload,
+    /// because only [`Engine::read`] verifies those.
+    fn headers(&self, segment: SegmentId, from: Index, count_max: usize)
+    -> io::Result<Vec<Header>>;
 
     /// Returns the first of a segment's `entries` that ends after `offset`, or the end of the
     /// range.
@@ -210,10 +204,10 @@ pub trait Engine: Send + Sync + 'static {
         let Range { start: mut low, end: mut high } = entries;
         while low < high {
             let middle = Index::new(u64::midpoint(low.get(), high.get()));
-            let entry = self.headers(segment, middle, 1)?.pop().ok_or_else(|| {
+            let header = self.headers(segment, middle, 1)?.pop().ok_or_else(|| {
                 io::Error::new(io::ErrorKind::InvalidData, format!("no entry {middle}"))
             })?;
-            if entry.header.next_offset() <= offset {
+            if header.next_offset() <= offset {
                 low = middle.next();
             } else {
                 high = middle;
@@ -234,9 +228,9 @@ pub trait Engine: Send + Sync + 'static {
         while index < entries.end && !plan.is_done() {
             let headers = self.headers(segment, index, PLANNED_HEADERS)?;
             let Some(last) = headers.last() else { break };
-            index = last.header.position.index.next();
-            for entry in &headers {
-                plan.add(Span::of(&entry.header));
+            index = last.position.index.next();
+            for header in &headers {
+                plan.add(Span::of(header));
             }
         }
         Ok(())
@@ -259,7 +253,7 @@ pub trait Engine: Send + Sync + 'static {
         let mut index = self.find(segment, entries.clone(), read.next)?;
         while index < entries.end && !read.is_done() {
             let Some(next) = self.headers(segment, index, 1)?.pop() else { break };
-            match read.verdict(&next.header) {
+            match read.verdict(&next) {
                 Verdict::Stop => read.stop(),
                 Verdict::Skip => index = index.next(),
                 Verdict::Take => {

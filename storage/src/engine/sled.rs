@@ -24,13 +24,12 @@ use super::{Engine, Frame, KnownSegmentState, NextFrames, RecoverError, SegmentI
 use crate::database::ROW_BYTES_MAX;
 use crate::finding::{Finding, Restart};
 use crate::{
-    EntryKind, GroupId, Header, Index, MemoryPart, Offset, Position, StoreMemory, StoredEntry,
-    Term, pack,
+    EntryKind, GroupId, Header, Index, MemoryPart, Offset, Position, StoreMemory, StoredEntry, Term,
 };
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use counted::{Batch, CountedDatabase, ENTRIES, SEGMENTS};
 use parking_lot::{Mutex, MutexGuard};
-use protocol::batch::{HEADER_BYTES as BATCH_HEADER_BYTES, stamped_prefix};
+use protocol::batch::stamped_prefix;
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::Path;
@@ -206,11 +205,7 @@ impl SledEngine {
         let (mut frame, crc) =
             decode_header(index, row).ok_or_else(|| corrupt("invalid frame header"))?;
         let len = usize::try_from(frame.header.payload_len).map_err(io::Error::other)?;
-        if matches!(mode, FrameReadMode::Header) && pack::is_cut_in_headers(&frame.header) {
-            // The first row always contains the whole record batch header.
-            let header = row.get(FRAME_HEADER_BYTES..).unwrap_or_default();
-            let header = header.get(..len.min(BATCH_HEADER_BYTES)).unwrap_or(header);
-            frame.payload = Bytes::copy_from_slice(header);
+        if matches!(mode, FrameReadMode::Header) {
             return Ok(frame);
         }
         let mut payload = BytesMut::with_capacity(len.min(PREALLOCATE_BYTES_MAX));
@@ -303,7 +298,7 @@ impl SledEngine {
 #[derive(Clone, Copy)]
 enum FrameReadMode {
     Payload,
-    /// The header, and the full payload only for entries without batches.
+    /// Only the header, which sled's own checksum of the row protects.
     Header,
 }
 
@@ -495,19 +490,18 @@ impl Engine for SledEngine {
         segment: SegmentId,
         from: Index,
         count_max: usize,
-    ) -> io::Result<Vec<StoredEntry>> {
+    ) -> io::Result<Vec<Header>> {
         let end = self.segment_end(segment)?;
-        let mut entries = Vec::new();
+        let mut headers = Vec::new();
         let mut index = from;
-        while entries.len() < count_max.max(1) && end.is_none_or(|end| index < end) {
-            let frame = match self.read_frame(segment.group, index, FrameReadMode::Header) {
-                Ok(Some(frame)) => frame,
-                ended => return intact_prefix(entries, ended),
-            };
-            entries.push(StoredEntry { header: frame.header, payload: frame.payload });
+        while headers.len() < count_max.max(1) && end.is_none_or(|end| index < end) {
+            match self.read_frame(segment.group, index, FrameReadMode::Header) {
+                Ok(Some(frame)) => headers.push(frame.header),
+                ended => return intact_prefix(headers, ended),
+            }
             index = index.next();
         }
-        Ok(entries)
+        Ok(headers)
     }
 
     fn search(self: Arc<Self>, segment: SegmentId, from: Index) -> io::Result<Search> {

@@ -77,6 +77,9 @@ pub(super) struct Inner {
     /// The position of the last entry, or the purge point if the log is empty.
     pub(super) last: Option<Position>,
     pub(super) next_offset: Offset,
+    /// Every batch from this offset on was appended since the log was opened, is unchanged, belongs
+    /// to no transaction, and has a record at each of its offsets.
+    pub(super) plain_from: Offset,
     pub(super) terms: Terms,
     pub(super) catalogue: Catalogue,
     pub(super) packs: Option<ActivePacks>,
@@ -97,6 +100,11 @@ impl Inner {
     /// Returns the index of the next entry to be appended.
     pub(super) fn next_index(&self) -> Index {
         self.last.map_or(Index::ZERO, |last| last.index.next())
+    }
+
+    /// Records that the batches below `end` may have gaps or belong to transactions.
+    pub(super) fn end_plain_batches(&mut self, end: Offset) {
+        self.plain_from = self.plain_from.max(end);
     }
 
     /// Returns the offset of the first record that is not in a pack.
@@ -212,7 +220,12 @@ impl LogCore {
             *unreadable = Some(UnreadableEntries { first, reason, fault: Fault::Damaged });
             self.shared.totals.record_fault(Fault::Damaged);
         }
-        self.lock().damage.set_holes(first, holes);
+        let mut inner = self.lock();
+        // Stand-ins or compacted batches may fill them.
+        if let Some(last) = holes.last() {
+            inner.end_plain_batches(last.offsets.end);
+        }
+        inner.damage.set_holes(first, holes);
     }
 
     /// Clears the log's fault once all its damage is repaired or purged.

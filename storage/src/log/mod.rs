@@ -173,8 +173,13 @@ impl Log {
     /// Reads the entries in `range` for applying them to the state machine. Data payloads are cut
     /// to the record batch header ([`protocol::batch::HEADER_BYTES`]), whose base offset and leader
     /// epoch may not be set. Packs and their indexes are cut to the same length, and other payloads
-    /// are complete. Returns at least one entry if the range is not empty.
-    pub fn headers(&self, range: Range<Index>, count_max: usize) -> io::Result<Vec<StoredEntry>> {
+    /// are complete. Each payload is verified as a whole. Returns at least one entry if the range
+    /// is not empty.
+    pub fn prefixes(&self, range: Range<Index>, count_max: usize) -> io::Result<Vec<StoredEntry>> {
+        self.core.prefixes(range, count_max)
+    }
+    /// Returns the headers of the first entries in `range`, without reading their payloads.
+    pub fn headers(&self, range: Range<Index>, count_max: usize) -> io::Result<Vec<Header>> {
         self.core.headers(range, count_max)
     }
     /// Returns the header of the entry at `index`, if the log contains it.
@@ -230,7 +235,7 @@ impl Log {
         plan.is_done() || (!is_packed() && self.core.plan_from_memory(plan))
     }
     /// Returns the headers of the next batches that overlap the offsets `from..below`, as
-    /// [`Log::headers`] does. Batches without records may be omitted. The result is empty only if
+    /// [`Log::prefixes`] does. Batches without records may be omitted. The result is empty only if
     /// no batch is left in the range.
     pub fn batch_headers(
         &self,
@@ -239,6 +244,13 @@ impl Log {
         count_max: usize,
     ) -> io::Result<Vec<StoredEntry>> {
         self.core.batch_headers(from, below, count_max)
+    }
+
+    /// Returns the offset from which every offset is known to have a record outside any
+    /// transaction, so that a count need not read those batches.
+    pub fn plain_from(&self) -> Offset {
+        let inner = self.core.lock();
+        inner.packs.as_ref().map_or(Offset::ZERO, |packs| packs.index.end()).max(inner.plain_from)
     }
 
     /// Returns the first offset that the log has, in a pack or in an entry of its own.

@@ -268,12 +268,14 @@ impl<'a> LogOpener<'a> {
             terms.extend(&active.terms);
         }
         terms.purge(self.first_index());
+        let next_offset = end.map_or(Offset::ZERO, |end| end.next_offset);
         Inner {
             policy: FlushPolicy::default(),
             roll: Roll::default(),
             purged: self.purged,
             last: end.map(|end| end.position),
-            next_offset: end.map_or(Offset::ZERO, |end| end.next_offset),
+            next_offset,
+            plain_from: next_offset,
             terms,
             tail: TailCache::new(next, Arc::clone(&self.shared.budget)),
             watermarks: Watermarks::new(next),

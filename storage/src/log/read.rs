@@ -1,6 +1,9 @@
 //! Reads of entries and headers. They are served from the tail cache if possible, and otherwise
 //! from the engine, one segment at a time.
 //!
+//! Invariant: no read returns a byte of a payload whose checksum it has not verified. A batch header
+//! has no checksum of its own, so the engine reads the whole batch for it.
+//!
 //! The log is not locked while the engine reads. The engine's entries below `tail.first` are always
 //! current (see the diagram in `tail_cache`). If entries are removed during the read, the
 //! generation changes, and the reader either starts over or returns what it has read so far.
@@ -11,6 +14,7 @@ use crate::engine::SegmentId;
 use crate::engine::repair::{Condition, intact_prefix};
 use crate::waiting::wait_for_disk;
 use crate::{EntryKind, Header, Index, Offset, StoredEntry, pack};
+use bytes::Bytes;
 use protocol::batch::HEADER_BYTES;
 use std::io;
 use std::ops::Range;
@@ -20,6 +24,8 @@ use std::sync::Arc;
 const SEARCH_HEADERS: usize = 1024;
 /// The number of headers read at a time when few batches are wanted, which commands may separate.
 const SHORT_SEARCH_HEADERS: usize = 16;
+/// The payload bytes that are verified at a time for their batch headers.
+const VERIFIED_BYTES: usize = 64 << 10;
 
 /// The kind and size limit of a read.
 #[derive(Clone, Copy)]
@@ -27,7 +33,19 @@ enum LogReadMode {
     /// Entries with their payloads, up to this many payload bytes.
     Payloads(usize),
     /// Up to this many entries, with data payloads cut to the record batch header.
+    Prefixes(usize),
+    /// Up to this many entries, without their payloads.
     Headers(usize),
+}
+
+impl LogReadMode {
+    fn with_limit(self, limit: usize) -> Self {
+        match self {
+            Self::Payloads(_) => Self::Payloads(limit),
+            Self::Prefixes(_) => Self::Prefixes(limit),
+            Self::Headers(_) => Self::Headers(limit),
+        }
+    }
 }
 
 /// Consecutive entries returned by a single read.
@@ -108,19 +126,33 @@ impl LogCore {
         self.ranges_since(i64::MIN)
     }
 
-    pub(super) fn headers(
+    pub(super) fn prefixes(
         &self,
         range: Range<Index>,
         count_max: usize,
     ) -> io::Result<Vec<StoredEntry>> {
-        let mut entries = Vec::new();
+        self.collect(range, LogReadMode::Prefixes, count_max, |entry| entry)
+    }
+
+    pub(super) fn headers(&self, range: Range<Index>, count_max: usize) -> io::Result<Vec<Header>> {
+        self.collect(range, LogReadMode::Headers, count_max, |entry| entry.header)
+    }
+
+    /// Returns a part of each of the first `count_max` entries of `range`, but of at least one.
+    fn collect<T>(
+        &self,
+        range: Range<Index>,
+        mode: fn(usize) -> LogReadMode,
+        count_max: usize,
+        part: fn(StoredEntry) -> T,
+    ) -> io::Result<Vec<T>> {
+        let mut parts = Vec::new();
         let count_max = count_max.max(1);
-        let collect = |entry: StoredEntry| {
-            entries.push(entry);
-            Some(count_max - entries.len()).filter(|remaining| *remaining > 0)
-        };
-        self.walk(range, LogReadMode::Headers(count_max), collect)?;
-        Ok(entries)
+        self.walk(range, mode(count_max), |entry| {
+            parts.push(part(entry));
+            Some(count_max - parts.len()).filter(|remaining| *remaining > 0)
+        })?;
+        Ok(parts)
     }
 
     pub(super) fn header(&self, index: Index) -> io::Result<Option<Header>> {
@@ -159,7 +191,7 @@ impl LogCore {
                 // The first entry holds a single offset, so nothing is read ahead for it.
                 let chunk = if offsets == Ok(1) { 1 } else { chunk };
                 let end = self.lock().next_index();
-                let outcome = self.walk(start..end, LogReadMode::Headers(chunk), |entry| {
+                let outcome = self.walk(start..end, LogReadMode::Prefixes(chunk), |entry| {
                     let header = entry.header;
                     if header.kind == EntryKind::Data && header.base_offset < below {
                         entries.push(entry);
@@ -233,11 +265,7 @@ impl LogCore {
             from = last.header.position.index.next();
             for entry in chunk.entries {
                 let Some(remaining) = visit(entry) else { return Ok(()) };
-                mode = match mode {
-                    LogReadMode::Payloads(_) => LogReadMode::Payloads(remaining),
-
-                    LogReadMode::Headers(_) => LogReadMode::Headers(remaining),
-                };
+                mode = mode.with_limit(remaining);
             }
         }
         Ok(())
@@ -263,7 +291,9 @@ impl LogCore {
                 (Some(hole), _) if from < hole.entries.start => {
                     below = below.min(hole.entries.start);
                 }
-                (Some(hole), LogReadMode::Headers(_)) if inner.damage.is_passed(hole) => {
+                (Some(hole), LogReadMode::Prefixes(_) | LogReadMode::Headers(_))
+                    if inner.damage.is_passed(hole) =>
+                {
                     return Ok(EntryChunk { entries: vec![hole.stand_in(from)], generation });
                 }
                 (Some(hole), _) => {
@@ -297,7 +327,20 @@ impl LogCore {
             let engine = self.shared.engine.as_ref();
             match mode {
                 LogReadMode::Payloads(bytes) => engine.read(segment, from, bytes),
-                LogReadMode::Headers(count) => engine.headers(segment, from, count),
+                LogReadMode::Prefixes(count) => {
+                    let is_single = count == 1 || entries.end == from.next();
+                    let bytes = if is_single { 1 } else { VERIFIED_BYTES };
+                    let read = engine.read(segment, from, bytes)?;
+                    Ok(read.into_iter().take(count).map(copy_prefix).collect())
+                }
+                LogReadMode::Headers(count) => {
+                    let without_payload = |header| StoredEntry { header, payload: Bytes::new() };
+                    Ok(engine
+                        .headers(segment, from, count)?
+                        .into_iter()
+                        .map(without_payload)
+                        .collect())
+                }
             }
         })?;
         read.retain(|entry| entry.header.position.index < entries.end);
@@ -307,6 +350,14 @@ impl LogCore {
         }
         Ok(read)
     }
+}
+
+/// Cuts an entry as [`LogReadMode::Prefixes`] does. The copy releases the buffer of the read.
+fn copy_prefix(StoredEntry { header, mut payload }: StoredEntry) -> StoredEntry {
+    if pack::is_cut_in_prefixes(&header) {
+        payload.truncate(HEADER_BYTES);
+    }
+    StoredEntry { header, payload: Bytes::copy_from_slice(&payload) }
 }
 
 /// Collects the requested entries from the tail cache. Payloads are shared, not copied.
@@ -321,13 +372,13 @@ fn collect_cached<'a>(
         bytes += cached.payload.len();
         let is_over_limit = match mode {
             LogReadMode::Payloads(limit) => bytes > limit,
-            LogReadMode::Headers(limit) => entries.len() >= limit,
+            LogReadMode::Prefixes(limit) | LogReadMode::Headers(limit) => entries.len() >= limit,
         };
         if is_over_limit && !entries.is_empty() {
             break;
         }
         let mut entry = StoredEntry::from(cached.clone());
-        if matches!(mode, LogReadMode::Headers(_)) && pack::is_cut_in_headers(&entry.header) {
+        if matches!(mode, LogReadMode::Prefixes(_)) && pack::is_cut_in_prefixes(&entry.header) {
             entry.payload.truncate(HEADER_BYTES);
         }
         entries.push(entry);

@@ -79,6 +79,7 @@ impl LogCore {
         // Most segments do not change again after their first compaction, so write nothing until an
         // entry changes.
         let Some((changed, replacement)) = new_pass().first_change(edit)? else { return Ok(0) };
+        self.lock().end_plain_batches(sealed.end.next_offset);
         let mut replacement = Some(replacement);
         let mut pass = new_pass();
         let mut bytes = 0;

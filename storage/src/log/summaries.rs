@@ -208,9 +208,9 @@ impl LogCore {
         loop {
             let chunk = self.headers(entries.clone(), MEASURE_HEADERS)?;
             let Some(last) = chunk.last() else { return Ok(bytes) };
-            entries.start = last.header.position.index.next();
-            let batches = chunk.iter().filter(|entry| entry.header.kind == EntryKind::Data);
-            bytes += batches.map(|entry| frame_bytes(entry.header.payload_len)).sum::<u64>();
+            entries.start = last.position.index.next();
+            let batches = chunk.iter().filter(|header| header.kind == EntryKind::Data);
+            bytes += batches.map(|header| frame_bytes(header.payload_len)).sum::<u64>();
         }
     }
 }

@@ -91,6 +91,9 @@ impl LogCore {
                 steps.push(create);
             }
             let first = inner.record_append(&header, now_ms);
+            if entry.kind == EntryKind::Data && !is_plain(&entry.payload, record_count) {
+                inner.end_plain_batches(header.next_offset());
+            }
             let cached = CachedEntry::new(header, entry.payload);
             let frame = Frame { header, payload: cached.payload.clone(), durable };
             inner.tail.push(cached);
@@ -224,8 +227,8 @@ impl LogCore {
         let mut next = first.max(log_start);
         while next <= last {
             let chunk = self.headers(next..last.next(), RECOMPUTE_HEADERS)?;
-            for entry in &chunk {
-                summary.push(&entry.header);
+            for header in &chunk {
+                summary.push(header);
             }
             next = summary.end.map_or(last.next(), |end| end.position.index.next());
         }
@@ -335,6 +338,13 @@ fn is_trim_of_everything(entry: &Entry, next_offset: Offset) -> bool {
     let trim_offset = || entry.payload.as_ref().try_into().map(u64::from_be_bytes).ok();
     entry.kind == EntryKind::Trim
         && trim_offset().is_some_and(|trim_offset| trim_offset >= next_offset.get())
+}
+
+/// Returns whether a batch has a record at each of its `span` offsets, and is in no transaction.
+fn is_plain(payload: &[u8], span: u32) -> bool {
+    batch::record_count(payload) == span
+        && !batch::is_transactional(payload)
+        && !batch::is_control(payload)
 }
 
 /// Validates the entries and reads their record batch headers, before any state is modified.

@@ -3,7 +3,7 @@
 #![allow(clippy::cast_precision_loss, reason = "the numbers in these tests are small")]
 
 use bytes::Bytes;
-use protocol::batch::{HEADER_BYTES, stamped_prefix};
+use protocol::batch::stamped_prefix;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ contract! {
     a_data_payload_is_stamped,
     a_read_stops_at_its_limit_but_returns_at_least_one_entry,
     a_read_beyond_the_end_is_empty,
-    header_reads_return_whole_commands_and_batch_headers,
+    header_reads_return_the_header_of_each_entry,
     truncation_removes_the_suffix_and_appends_continue,
     truncating_all_entries_empties_the_segment,
     truncation_survives_reopening,
@@ -191,16 +191,11 @@ fn a_read_beyond_the_end_is_empty(factory: EngineFactory) {
     assert_eq!(engine.headers(id(1, 0), index(3), usize::MAX).unwrap(), []);
 }
 
-fn header_reads_return_whole_commands_and_batch_headers(factory: EngineFactory) {
+fn header_reads_return_the_header_of_each_entry(factory: EngineFactory) {
     for len in [100, 20_000] {
         let frames = frames(2..23, len);
         let Fixture { engine, dir: _dir, .. } = Fixture::with_segment(factory, id(1, 2), &frames);
-        let mut expected = all_stored(&frames);
-        for entry in &mut expected {
-            if entry.header.kind == EntryKind::Data {
-                entry.payload.truncate(HEADER_BYTES);
-            }
-        }
+        let expected: Vec<_> = frames.iter().map(|frame| frame.header).collect();
         assert_eq!(engine.headers(id(1, 2), index(2), usize::MAX).unwrap(), expected);
         assert_eq!(engine.headers(id(1, 2), index(9), 5).unwrap(), expected[7..12]);
     }
@@ -426,7 +421,7 @@ fn a_replaced_segment_reads_as_its_replacement(factory: EngineFactory) {
             assert_eq!(read, all_stored(&new[from as usize - 7..]));
         }
         let headers = engine.headers(id(1, 7), index(7), usize::MAX).unwrap();
-        assert!(headers.iter().map(|entry| entry.header).eq(new.iter().map(|f| f.header)));
+        assert!(headers.into_iter().eq(new.iter().map(|f| f.header)));
         // A segment can be replaced a second time.
         replace(&*engine, id(1, 7), &old, false).unwrap();
         assert_eq!(read_all(&*engine, id(1, 7)), all_stored(&old));

@@ -283,7 +283,7 @@ impl Harness {
             let read = self.engine.read(*segment, segment.first, usize::MAX).unwrap();
             assert_eq!(read, stored(&model.entries));
             let headers = self.engine.headers(*segment, segment.first, usize::MAX).unwrap();
-            assert_eq!(headers, stored(&model.entries), "commands come with their payload");
+            assert!(headers.into_iter().eq(stored(&model.entries).iter().map(|it| it.header)));
         }
     }
 }

@@ -125,6 +125,27 @@ fn a_read_of_a_log_that_cannot_open_reveals_the_holes_of_its_sealed_segments() {
     assert!(indexes(&store.damage(GROUP).unwrap()).contains(&index));
 }
 
+#[test]
+fn no_read_returns_a_batch_header_whose_batch_is_damaged() {
+    // The sequence number, the producer id, the attributes, and a byte after the header.
+    for byte in [56, 50, 22, 200] {
+        let dir = tempfile::tempdir().unwrap();
+        let (model, segments) = write_log(dir.path(), EngineKind::Segment);
+        let (index, frame) = frames(&model, &segments[0]).swap_remove(3);
+        let path = segment_path(dir.path(), &segments[0]);
+        let mut bytes = fs::read(&path).unwrap();
+        bytes[frame.start + 64 + byte] ^= 1;
+        fs::write(path, bytes).unwrap();
+
+        let store = open(dir.path(), EngineKind::Segment);
+        let log = store.log(GROUP).unwrap();
+        let (header, _) = model.entries[index as usize];
+        assert!(log.prefixes(segments[0].clone(), usize::MAX).is_err(), "byte {byte}");
+        assert!(log.batch_headers(header.base_offset, header.next_offset(), 1).is_err());
+        assert_eq!(indexes(&store.damage(GROUP).unwrap()), BTreeSet::from([index]));
+    }
+}
+
 fn check_seed(seed: u64) {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let dir = tempfile::tempdir().unwrap();

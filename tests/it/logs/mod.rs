@@ -1,5 +1,6 @@
 //! Tests of topic settings, retention, compaction and disk faults.
 
+mod aftermath;
 pub mod compaction;
 pub mod comparison;
 pub mod disk_damage;

@@ -406,16 +406,18 @@ impl Counter<'_> {
         Ok(rank)
     }
 
-    /// Counts the records of a range by reading its batch headers.
+    /// Counts the records of a range. A batch is read and verified whole for its header, so those
+    /// that the log knows to be plain count by their offsets.
     fn scan(&mut self, range: Range<u64>) -> io::Result<u64> {
-        let mut unread = offsets(&range);
-        let mut records = 0;
+        let plain_from = self.log.plain_from().get().max(range.start).min(range.end);
+        let mut records = range.end - plain_from;
+        let mut unread = offsets(&(range.start..plain_from));
         while !unread.is_empty() {
             let entries = self.log.batch_headers(unread.start, unread.end, SCAN_HEADERS)?;
             let Some(last) = entries.last() else { break };
             unread.start = last.header.next_offset();
             for entry in &entries {
-                records += self.records_in(entry, &range)?;
+                records += self.records_in(entry, &(range.start..plain_from))?;
             }
         }
         if !range.is_empty() {

@@ -13,10 +13,9 @@ use super::window::ReadAheadBuffer;
 use crate::disk::DiskFile;
 use crate::engine::SegmentId;
 use crate::engine::repair::intact_prefix;
-use crate::{Fault, Index, Offset, StoredEntry, fault, pack, planted};
+use crate::{Fault, Header, Index, Offset, StoredEntry, fault, planted};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
-use protocol::batch::HEADER_BYTES as BATCH_HEADER_BYTES;
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
@@ -232,7 +231,7 @@ impl SegmentFile {
         Ok(true)
     }
 
-    pub(super) fn headers(&self, from: Index, count_max: usize) -> io::Result<Vec<StoredEntry>> {
+    pub(super) fn headers(&self, from: Index, count_max: usize) -> io::Result<Vec<Header>> {
         let _guard = self.block_truncation();
         let mut index = from.max(self.id.first);
         let Some(Boundary { mut position, .. }) = self.locate(index)? else {
@@ -240,38 +239,19 @@ impl SegmentFile {
         };
         let end = self.with_extent(|extent| extent.end.position);
         // A single header is not worth reading ahead.
-        let read_ahead = if count_max == 1 { 2 * FRAME_HEADER_BYTES } else { SCAN_BUFFER_BYTES };
+        let read_ahead = if count_max == 1 { FRAME_HEADER_BYTES } else { SCAN_BUFFER_BYTES };
         let mut buffer = ReadAheadBuffer::new(&*self.file, read_ahead);
-        let mut entries = Vec::new();
-        while position < end && entries.len() < count_max {
-            let entry = match self.entry_header_at(&mut buffer, position, index) {
-                Ok(entry) => entry,
-                failed => return intact_prefix(entries, failed),
+        let mut headers = Vec::new();
+        while position < end && headers.len() < count_max {
+            let frame = match self.header_at(&mut buffer, position, index) {
+                Ok(frame) => frame,
+                failed => return intact_prefix(headers, failed),
             };
-            position += super::frame_bytes(entry.header.payload_len);
+            position += frame.frame_bytes();
             index = index.next();
-            entries.push(entry);
+            headers.push(frame.header);
         }
-        Ok(entries)
-    }
-
-    fn entry_header_at(
-        &self,
-        buffer: &mut ReadAheadBuffer<'_>,
-        position: u64,
-        index: Index,
-    ) -> io::Result<StoredEntry> {
-        let frame = self.header_at(buffer, position, index)?;
-        let len = to_usize(u64::from(frame.header.payload_len));
-        let start = position + to_u64(FRAME_HEADER_BYTES);
-        let payload = if pack::is_cut_in_headers(&frame.header) {
-            buffer.bytes(start, len.min(BATCH_HEADER_BYTES))?
-        } else {
-            let payload = buffer.bytes(start, len)?;
-            self.check_payload(&frame, payload, position)?;
-            payload
-        };
-        Ok(StoredEntry { header: frame.header, payload: Bytes::copy_from_slice(payload) })
+        Ok(headers)
     }
 
     /// Returns the start of an entry's frame, or `None` if the segment does not contain the entry.

@@ -672,7 +672,7 @@ impl Engine for SegmentEngine {
         segment: SegmentId,
         from: Index,
         count_max: usize,
-    ) -> io::Result<Vec<StoredEntry>> {
+    ) -> io::Result<Vec<Header>> {
         let read = self.segment_file(segment).and_then(|file| file.headers(from, count_max));
         read.map_err(|error| self.not_found_if_removed(segment, error))
     }

@@ -189,8 +189,10 @@ impl Model {
             assert_eq!(stored.header, *header);
             assert_eq!(unstamped(&stored.payload, header), unstamped(payload, header));
         }
-        let headers = read_all(|from| log.headers(from..all.end, 7).unwrap());
+        let headers = read_all(|from| log.prefixes(from..all.end, 7).unwrap());
         assert_eq!(headers.len(), self.entries.len());
+        let expected = self.entries.iter().map(|(header, _)| *header);
+        assert!(log.headers(all.clone(), usize::MAX).unwrap().into_iter().eq(expected));
         for (stored, (header, payload)) in headers.iter().zip(&self.entries) {
             assert_eq!(stored.header, *header);
             match header.kind {
@@ -211,6 +213,9 @@ impl Model {
     fn check_records(&self, log: &Log) {
         let batches: Vec<&(Header, Bytes)> =
             self.entries.iter().filter(|(header, _)| header.kind == EntryKind::Data).collect();
+        for (header, payload) in batches.iter().filter(|it| it.0.next_offset() > log.plain_from()) {
+            assert_eq!(protocol::batch::record_count(payload), header.record_count);
+        }
         let mut offset = self.purged.map_or(Offset::ZERO, |marker| marker.next_offset);
         let mut read = Vec::new();
         loop {

@@ -15,13 +15,13 @@ use storage::EntryKind;
 const FILE_HEADER_BYTES: usize = 4096;
 const FRAME_HEADER_BYTES: usize = 64;
 /// A part of every value, by which the files of `t-0` are found.
-const TAG: &str = "precious";
+pub const TAG: &str = "precious";
 
 /// An entry in a segment file.
-struct Frame {
-    path: PathBuf,
+pub struct Frame {
+    pub path: PathBuf,
     at: usize,
-    kind: u8,
+    pub kind: u8,
     offset: u64,
     payload: Vec<u8>,
 }
@@ -40,6 +40,12 @@ impl Frame {
         self.file().write_all_at(&[0xa5; 3], end as u64 - 3).unwrap();
     }
 
+    /// Flips the lowest bit of one byte of the payload.
+    pub fn flip(&self, byte: usize) {
+        let at = self.at + FRAME_HEADER_BYTES + byte;
+        self.file().write_all_at(&[self.payload[byte] ^ 1], at as u64).unwrap();
+    }
+
     fn destroy(&self) {
         let noise = vec![0xa5; FRAME_HEADER_BYTES + self.payload.len()];
         self.file().write_all_at(&noise, self.at as u64).unwrap();
@@ -47,7 +53,7 @@ impl Frame {
 }
 
 /// Returns the entries of `t-0` on a node.
-fn frames(site: &Site, node: usize) -> Vec<Frame> {
+pub fn frames(site: &Site, node: usize) -> Vec<Frame> {
     let files = files_in(&site.cluster.nodes[node].data.join("segments"));
     let mut frames = Vec::new();
     for path in files.into_iter().filter(|it| it.extension().is_some_and(|it| it == "log")) {
@@ -72,7 +78,7 @@ fn frames(site: &Site, node: usize) -> Vec<Frame> {
     frames
 }
 
-fn data_at(frames: &[Frame], offset: u64) -> &Frame {
+pub fn data_at(frames: &[Frame], offset: u64) -> &Frame {
     frames.iter().find(|it| it.is_data_at(offset)).unwrap()
 }
 
@@ -83,7 +89,7 @@ async fn start(nodes: usize, topic_flags: &str) -> Site {
 }
 
 /// Appends batches of two records.
-async fn produce(site: &Site, batches: usize) {
+pub async fn produce(site: &Site, batches: usize) {
     for _ in 0..batches {
         site.produce("t", 0, &format!("a={TAG} b={TAG}")).await;
     }
@@ -91,7 +97,7 @@ async fn produce(site: &Site, batches: usize) {
 
 /// Appends two records, after which a checkpoint covers the earlier ones. Their segment is too full
 /// to be repacked for a queue.
-async fn seal(site: &Site) {
+pub async fn seal(site: &Site) {
     site.produce("t", 0, &format!("filler={}", "v".repeat(40_000))).await;
     site.produce("t", 0, &format!("filler={}", "v".repeat(40_000))).await;
 }
@@ -108,7 +114,7 @@ async fn damage(site: &mut Site, edit: impl Fn(&[Frame])) {
 }
 
 /// Waits until a read at `offset` names a loss, and returns the command in its message.
-async fn await_loss(site: &Site, offset: u64, subject: &str) -> String {
+pub async fn await_loss(site: &Site, offset: u64, subject: &str) -> String {
     let line = format!("GET /v1/topics/t/partitions/0/records?offset={offset}");
     let message = eventually("the loss is named", async || {
         let (status, body) = site.send(&line, Value::Null).await;
@@ -129,7 +135,7 @@ pub async fn with_lost_batch() -> Site {
     site
 }
 
-async fn offsets(site: &Site) -> Vec<u64> {
+pub async fn offsets(site: &Site) -> Vec<u64> {
     let records = site.partition("t", 0).await.records;
     records.iter().map(|it| it["offset"].as_u64().unwrap()).collect()
 }
