@@ -61,12 +61,6 @@ impl Store {
         Ok(Patch { log, filling })
     }
 
-    /// Durably lets a log open despite its present holes. Reads of headers then return
-    /// [stand-ins](Hole::stand_in), and reads of payloads still fail.
-    pub fn pass_over(&self, group: GroupId) -> io::Result<()> {
-        self.pin(group).with(|log| log.pass_over())
-    }
-
     /// Turns a lost tail into a hole of `offsets` offsets, so that none of its own is used again.
     pub fn skip_lost_tail(&self, group: GroupId, offsets: u32) -> io::Result<()> {
         self.pin(group).with(|log| match log {

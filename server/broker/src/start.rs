@@ -346,7 +346,8 @@ impl BrokerComponents {
         tasks.spawn("check join", cluster().check_join());
         tasks.spawn("metadata members", cluster().maintain_metadata_group());
         tasks.spawn("repair", cluster().run_repairs());
-        tasks.spawn("heal", Arc::clone(&self.cluster.healer).run());
+        let sources = Arc::<Tiering>::clone(&self.tiering);
+        tasks.spawn("heal", Arc::clone(&self.cluster.healer).run(sources));
         tasks.spawn("rebuild", cluster().run_rebuilds());
         tasks.spawn("liveness", cluster().watch_liveness(tasks.clone()));
         tasks.spawn("condition", cluster().watch_condition());

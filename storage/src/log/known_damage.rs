@@ -5,23 +5,11 @@
 
 use crate::hole::{Damage, Hole};
 use crate::{Index, Offset};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// The number of holes from which no further segment is surveyed until some are repaired.
 const HOLES_MAX: usize = 1 << 16;
-/// The maximum number of segments and of ranges in a [`DamageNote`], which must fit in one row.
-pub(super) const NOTED_MAX: usize = 128;
-
-/// The part of the known damage that survives a restart.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct DamageNote {
-    /// The first indexes of the segments that have holes.
-    pub(super) segments: BTreeSet<Index>,
-    /// The holes whose entries are applied as stand-ins.
-    pub(super) passed: Vec<Range<Index>>,
-}
 
 #[derive(Debug, Default)]
 pub(super) struct KnownDamage {
@@ -29,7 +17,6 @@ pub(super) struct KnownDamage {
     pub(super) suspects: BTreeSet<Index>,
     /// Ascending by both index and offset.
     holes: Vec<Hole>,
-    pub(super) passed: Vec<Range<Index>>,
 }
 
 impl KnownDamage {
@@ -57,7 +44,6 @@ impl KnownDamage {
     pub(super) fn retain(&mut self, entries: &Range<Index>) {
         let is_kept = |range: &Range<Index>| entries.start < range.end && range.end <= entries.end;
         self.holes.retain(|hole| is_kept(&hole.entries));
-        self.passed.retain(is_kept);
     }
 
     /// Returns the first hole that ends after `index`.
@@ -67,10 +53,6 @@ impl KnownDamage {
 
     pub(super) fn hole_at(&self, index: Index) -> Option<&Hole> {
         self.hole_from(index).filter(|hole| hole.entries.start <= index)
-    }
-
-    pub(super) fn is_passed(&self, hole: &Hole) -> bool {
-        self.passed.iter().any(|it| it.start <= hole.entries.start && hole.entries.end <= it.end)
     }
 
     /// Narrows `entries` to the intact ones around `offset`, or returns the hole that has it.
@@ -95,20 +77,5 @@ impl KnownDamage {
         let offsets =
             run.first().unwrap_or(hole).offsets.start..run.last().unwrap_or(hole).offsets.end;
         Hole { offsets, ..hole.clone() }
-    }
-
-    pub(super) fn note(&self) -> DamageNote {
-        let has_hole = |passed: &&Range<Index>| {
-            self.hole_from(passed.start).is_some_and(|hole| hole.entries.start < passed.end)
-        };
-        DamageNote::new(&self.holes, self.passed.iter().filter(has_hole).cloned().collect())
-    }
-}
-
-impl DamageNote {
-    /// Keeps the newest segments, because a replica applies their entries when it opens.
-    pub(super) fn new(holes: &[Hole], passed: Vec<Range<Index>>) -> Self {
-        let segments: BTreeSet<Index> = holes.iter().map(|hole| hole.segment).collect();
-        Self { segments: segments.into_iter().rev().take(NOTED_MAX).collect(), passed }
     }
 }

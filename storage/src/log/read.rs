@@ -1,8 +1,8 @@
 //! Reads of entries and headers. They are served from the tail cache if possible, and otherwise
 //! from the engine, one segment at a time.
 //!
-//! Invariant: no read returns a byte of a payload whose checksum it has not verified. A batch header
-//! has no checksum of its own, so the engine reads the whole batch for it.
+//! Invariant: no read returns a byte of a payload whose checksum it has not verified. A batch
+//! header has no checksum of its own, so the engine reads the whole batch for it.
 //!
 //! The log is not locked while the engine reads. The engine's entries below `tail.first` are always
 //! current (see the diagram in `tail_cache`). If entries are removed during the read, the
@@ -287,21 +287,14 @@ impl LogCore {
                 return Ok(EntryChunk { entries, generation });
             }
             let mut below = end.min(inner.tail.first());
-            match (inner.damage.hole_from(from), mode) {
-                (Some(hole), _) if from < hole.entries.start => {
-                    below = below.min(hole.entries.start);
-                }
-                (Some(hole), LogReadMode::Prefixes(_) | LogReadMode::Headers(_))
-                    if inner.damage.is_passed(hole) =>
-                {
-                    return Ok(EntryChunk { entries: vec![hole.stand_in(from)], generation });
-                }
-                (Some(hole), _) => {
+            match inner.damage.hole_from(from) {
+                Some(hole) if from < hole.entries.start => below = below.min(hole.entries.start),
+                Some(hole) => {
                     let hole = hole.clone();
                     drop(inner);
                     return Err(self.hole_error(&hole));
                 }
-                (None, _) => {}
+                None => {}
             }
             let segment_first = inner.catalogue.segment_containing(from);
             drop(inner);

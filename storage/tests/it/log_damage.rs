@@ -10,7 +10,9 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use storage::damage::{Damage, offsets_of};
 use storage::engine::segment::{HEADER_BYTES, frame_bytes};
-use storage::{EngineKind, Entry, EntryKind, GroupId, Index, Log, Offset, Store, StoredEntry};
+use storage::{
+    EngineKind, Entry, EntryKind, GroupId, Index, Log, Note, Offset, Store, StoredEntry,
+};
 
 const GROUP: GroupId = GroupId::new(7);
 const ENTRIES: u64 = 80;
@@ -100,6 +102,7 @@ fn check_reads(log: &Log, model: &Model, lost: &BTreeSet<u64>) {
     for (header, payload) in model.entries.iter().filter(|it| it.0.kind == EntryKind::Data) {
         let read = log.read(header.base_offset, model.next_offset(), 1 << 20);
         if lost.contains(&header.position.index.get()) {
+            assert!(log.prefixes(header.position.index..Index::new(ENTRIES), 1).is_err());
             assert!(offsets_of(&read.unwrap_err()).unwrap().contains(&header.base_offset));
         } else {
             assert_eq!(read.unwrap()[0][16..], payload[16..]);
@@ -204,8 +207,12 @@ fn check_seed(seed: u64) {
     let lost: BTreeSet<u64> = lost.into_iter().filter(|index| index % 6 == 1).collect();
     assert_eq!(indexes(&store.damage(GROUP).unwrap()), lost, "seed {seed}");
     if rng.random() {
-        store.pass_over(GROUP).unwrap();
-        check_reads(&store.log(GROUP).unwrap(), &model, &lost);
+        // A log opens with holes in its sealed segments, and never with one in its last.
+        let is_in_last = lost.last() >= Some(&segments.last().unwrap().start.get());
+        match store.log(GROUP) {
+            Ok(log) => check_reads(&log, &model, &lost),
+            Err(error) => assert!(is_in_last, "seed {seed}: {error}"),
+        }
     }
     patch(&store, &model, |_| true);
     let log = store.log(GROUP).unwrap();
@@ -249,6 +256,7 @@ fn a_destroyed_end_keeps_its_terms_and_is_not_divided_by_a_truncation() {
     let uncommitted = vec![data(9, ENTRIES, batch(1, 10, 0))];
     model.append(&uncommitted);
     append(&store.log(GROUP).unwrap(), uncommitted);
+    store.log(GROUP).unwrap().seal().unwrap();
     let terms = store.log(GROUP).unwrap().terms();
     store.close().unwrap();
     drop(store);
@@ -256,7 +264,6 @@ fn a_destroyed_end_keeps_its_terms_and_is_not_divided_by_a_truncation() {
 
     let store = open(dir.path(), EngineKind::Segment);
     assert!(indexes(&find_damage(&store)).contains(&ENTRIES));
-    store.pass_over(GROUP).unwrap();
     let log = store.log(GROUP).unwrap();
     assert_eq!(log.terms(), terms);
     let last = Some(Index::new(ENTRIES - 1));
@@ -268,6 +275,32 @@ fn a_destroyed_end_keeps_its_terms_and_is_not_divided_by_a_truncation() {
     log.sync().unwrap();
     model.truncate(ENTRIES);
     model.check(&log);
+}
+
+#[test]
+fn the_checkpoints_after_a_hole_that_version_0_6_has_skipped_are_removed() {
+    let dir = tempfile::tempdir().unwrap();
+    let (model, segments) = write_log(dir.path(), EngineKind::Segment);
+    let store = open(dir.path(), EngineKind::Segment);
+    let log = store.log(GROUP).unwrap();
+    let ends = [0, 1].map(|segment| model.marker(segments[segment].end.get() - 1).position);
+    for end in ends {
+        log.put_checkpoint(end, b"state").unwrap();
+    }
+    let first = segments[1].start;
+    let note = (BTreeSet::from([first]), Vec::from_iter(Some(first..first.next())));
+    log.put_note(Note::Damage, &storage::codec::encode(&note)).unwrap();
+    store.close().unwrap();
+    drop((log, store));
+
+    let store = open(dir.path(), EngineKind::Segment);
+    assert_eq!(store.log(GROUP).unwrap().checkpoint_sizes().unwrap(), [(ends[0], 5)]);
+    // A checkpoint that includes the entries stays.
+    store.log(GROUP).unwrap().put_checkpoint(ends[1], b"state").unwrap();
+    store.close().unwrap();
+    drop(store);
+    let store = open(dir.path(), EngineKind::Segment);
+    assert_eq!(store.log(GROUP).unwrap().checkpoint_sizes().unwrap().len(), 2);
 }
 
 #[test]
@@ -284,12 +317,17 @@ fn a_tail_that_is_lost_after_a_crash_is_cut_or_skipped_but_never_ignored() {
         let store = open(dir.path(), EngineKind::Segment);
         let tail = find_damage(&store).tail.unwrap();
         assert_eq!((tail.from, tail.offset), (last.start, model.next_offset()));
-        assert!(store.pass_over(GROUP).is_err() && store.log(GROUP).is_err());
+        assert!(store.log(GROUP).is_err());
         if skips {
             store.skip_lost_tail(GROUP, 1000).unwrap();
-            store.pass_over(GROUP).unwrap();
+            let hole = store.damage(GROUP).unwrap().holes.pop().unwrap();
+            assert_eq!(hole.offsets, tail.offset..tail.offset.plus(1000));
+            let entries = (hole.entries.start.get()..hole.entries.end.get()).map(Index::new);
+            let mut patch = store.patch(GROUP, hole.segment).unwrap();
+            patch.add(entries.map(|index| hole.stand_in(index)).collect()).unwrap();
+            patch.finish().unwrap();
             let end: Offset = store.log(GROUP).unwrap().state().next_offset;
-            assert_eq!(end, tail.offset.plus(1000));
+            assert_eq!(end, hole.offsets.end);
         } else {
             store.cut_damaged(GROUP, tail.from, position(5, ENTRIES)).unwrap();
             model.check(&store.log(GROUP).unwrap());

@@ -40,6 +40,11 @@ impl Cluster {
         }
     }
 
+    /// Returns a [current image](Self::current_image), unless the controller takes too long.
+    pub(crate) async fn confirmed_image(&self) -> Option<Arc<Image>> {
+        self.current_image(Instant::now() + METADATA_TIMEOUT).await.ok()
+    }
+
     /// Verifies an unknown-topic or unknown-partition error against the controller's metadata.
     /// `seen` is the metadata at the start of the request. Returns a retriable error if stale
     /// metadata may have caused the error.

@@ -1,6 +1,7 @@
 //! What health and the log say about a replica that is still damaged after an attempt to heal it.
 
-use raft::{GroupId, NodeId, Verdict};
+use super::verdict::{Awaited, Verdict};
+use raft::{GroupId, NodeId};
 use server_core::metadata::{Image, METADATA_GROUP};
 use std::ops::Range;
 use storage::damage::Damage;
@@ -15,17 +16,7 @@ pub(super) fn explain(
 ) -> String {
     let damage = match verdict {
         Verdict::Intact => return "the log is intact".to_owned(),
-        Verdict::Waiting { damage, is_purged: true, .. } => {
-            return format!(
-                "{damage}, and the other replicas have purged them; this replica purges them too \
-                 or is replaced, or see `ottla recover plan` if there is no leader"
-            );
-        }
-        Verdict::Waiting { damage, silent, .. } if damage.tail.is_some() => {
-            let wait = describe_wait(damage, silent);
-            return format!("{wait}; if every node runs and this lasts, see `ottla recover plan`");
-        }
-        Verdict::Waiting { damage, silent, .. } => return describe_wait(damage, silent),
+        Verdict::Waiting { damage, awaited } => return explain_wait(damage, awaited),
         Verdict::Lost(damage) => damage,
     };
     let holes = damage.holes.iter().map(|it| it.offsets.start.get()..it.offsets.end.get());
@@ -45,6 +36,24 @@ pub(super) fn explain(
         None => "see `ottla recover plan`".to_owned(),
     };
     format!("{damage}, and no other replica has them; {remedy}")
+}
+
+fn explain_wait(damage: &Damage, awaited: &Awaited) -> String {
+    match awaited {
+        Awaited::Purge => format!(
+            "{damage}, and the other replicas have purged them; this replica purges them too or is \
+             replaced, or see `ottla recover plan` if there is no leader"
+        ),
+        Awaited::Replicas(silent) if damage.tail.is_some() => {
+            let wait = describe_wait(damage, silent);
+            format!("{wait}; if every node runs and this lasts, see `ottla recover plan`")
+        }
+        Awaited::Replicas(silent) => describe_wait(damage, silent),
+        Awaited::Metadata => {
+            format!("{damage}, and the controller has not confirmed which nodes may have them")
+        }
+        Awaited::Tier => format!("{damage}, and the tier may have them, but cannot be read"),
+    }
 }
 
 /// Returns the first offset of the first hole that the tier cannot stand in for. A hole without

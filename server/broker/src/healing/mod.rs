@@ -2,20 +2,26 @@
 //!
 //! Healing deletes nothing, so it starts at once. A replica that it cannot heal is
 //! [replaced](crate::cluster), or waits until an operator accepts the loss.
+//!
+//! Invariants:
+//! - A replica applies nothing past a hole. It stays stopped until the hole is filled.
+//! - A loss is reported only after a search of the tier, and of the replicas that the controller's
+//!   current metadata lists.
 
 mod advice;
 mod metadata;
 pub(crate) mod tier;
+mod verdict;
 
 pub(crate) use metadata::open_metadata;
-pub(crate) use raft::Verdict;
+pub(crate) use verdict::{Manifest, Sources, Verdict};
 
 use crate::replicas::Replicas;
 use crate::routing::Router;
 use raft::{Cut, GroupHealth, GroupId, NodeId};
 use server_core::compaction::Progress;
 use server_core::config::LiveConfig;
-use server_core::metadata::{METADATA_GROUP, Placement};
+use server_core::metadata::{Image, METADATA_GROUP, Placement};
 use server_core::tasks::blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -24,6 +30,7 @@ use std::time::Duration;
 use storage::damage::Damage;
 use tokio::sync::{Mutex, MutexGuard, Notify};
 use tokio::time::{Instant, sleep};
+use verdict::Awaited;
 
 /// The interval between checks for damaged logs, and the first pause between attempts on one.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -58,7 +65,7 @@ impl Healer {
     }
 
     /// Heals damaged logs for the lifetime of the broker.
-    pub(crate) async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>, sources: Arc<dyn Sources>) {
         // The time of each log's next attempt, and the pause before it.
         let mut retries: BTreeMap<GroupId, (Instant, Duration)> = BTreeMap::new();
         loop {
@@ -73,7 +80,7 @@ impl Healer {
                 if started_at < due {
                     continue;
                 }
-                let pause = match Box::pin(self.heal(group)).await {
+                let pause = match Box::pin(self.heal(group, &*sources)).await {
                     Ok(Verdict::Intact) if self.is_running(group) => continue,
                     Ok(Verdict::Intact) => pause.min(FAILED_PAUSE_MAX),
                     Ok(Verdict::Waiting { .. } | Verdict::Lost(_)) => pause.min(WAITING_PAUSE_MAX),
@@ -90,23 +97,32 @@ impl Healer {
     }
 
     /// Makes one attempt to heal the local replica of a group, and reopens it if that may help.
-    pub(crate) async fn heal(&self, group: GroupId) -> io::Result<Verdict> {
-        self.attempt(group, !self.live.current().repair_after.is_zero()).await
+    pub(crate) async fn heal(&self, group: GroupId, sources: &dyn Sources) -> io::Result<Verdict> {
+        self.attempt(group, sources, !self.live.current().repair_after.is_zero()).await
     }
 
     /// Heals for an operator's command, which uses the other replicas even if repair is off.
-    pub(crate) async fn heal_on_request(&self, group: GroupId) -> io::Result<Verdict> {
-        self.attempt(group, true).await
+    pub(crate) async fn heal_on_request(
+        &self,
+        group: GroupId,
+        sources: &dyn Sources,
+    ) -> io::Result<Verdict> {
+        self.attempt(group, sources, true).await
     }
 
-    async fn attempt(&self, group: GroupId, uses_peers: bool) -> io::Result<Verdict> {
+    async fn attempt(
+        &self,
+        group: GroupId,
+        sources: &dyn Sources,
+        uses_peers: bool,
+    ) -> io::Result<Verdict> {
         let _only_patch = self.lock().await;
         let store = self.replicas.store().clone();
         let found = blocking(move || store.damage(group)).await??;
         let verdict = if found.is_empty() {
             Verdict::Intact
         } else {
-            self.repair(group, &found, uses_peers).await?
+            self.repair(group, &found, sources, uses_peers).await?
         };
         let name = self.router.name_of(group);
         if verdict == Verdict::Intact {
@@ -136,15 +152,16 @@ impl Healer {
         &self,
         group: GroupId,
         found: &Damage,
+        sources: &dyn Sources,
         uses_peers: bool,
     ) -> io::Result<Verdict> {
         let (Some(replica), Some(state)) =
             (self.router.node().group(group), self.replicas.replicated(group))
         else {
-            return self.copy_entries(group, found, uses_peers).await;
+            return self.copy_entries(group, found, sources, uses_peers).await;
         };
         let mut repairs = state.repairs.lock().await;
-        let verdict = self.copy_entries(group, found, uses_peers).await;
+        let verdict = self.copy_entries(group, found, sources, uses_peers).await;
         if verdict.is_err() || replica.log().known_damage() != *found {
             *repairs += 1;
             state.counts.forget_all();
@@ -160,42 +177,102 @@ impl Healer {
         &self,
         group: GroupId,
         found: &Damage,
+        sources: &dyn Sources,
         uses_peers: bool,
     ) -> io::Result<Verdict> {
         let image = self.router.image();
+        let peers = self.peers(&image, group);
+        if !uses_peers && !peers.is_empty() {
+            return Ok(Verdict::Waiting {
+                damage: found.clone(),
+                awaited: Awaited::Replicas(peers),
+            });
+        }
+        let has_records = group != METADATA_GROUP && !image.is_coordinator(group);
+        let cut = if has_records { Cut::Never } else { Cut::Anywhere };
+        let mut verdict = self.copy_from(group, &peers, cut).await?;
+        let mut search = tier::Search::default();
+        if has_records && let Some(damage) = verdict.damage() {
+            search = self.search_tier(group, damage, sources).await?;
+        }
+        if search.has_filled {
+            verdict = self.copy_from(group, &peers, cut).await?;
+        }
+        let is_open = self.replicas.local_replica(group).is_some();
+        if has_records && !is_open && self.lacks_its_end(group, &verdict).await? {
+            verdict = self.replace_end(group, &peers).await?;
+        }
+        let Verdict::Lost(damage) = &verdict else { return Ok(verdict) };
+        // A later outage of the controller or the tier does not withdraw a confirmed loss.
+        if self.verdicts.lock().get(&group) == Some(&verdict) {
+            return Ok(verdict);
+        }
+        let awaited = if search.is_interrupted {
+            Awaited::Tier
+        } else if group == METADATA_GROUP || self.is_current(&image, group, sources).await {
+            return Ok(verdict);
+        } else {
+            Awaited::Metadata
+        };
+        Ok(Verdict::Waiting { damage: damage.clone(), awaited })
+    }
+
+    /// Returns the other nodes that may have a replica of the group.
+    fn peers(&self, image: &Image, group: GroupId) -> Vec<NodeId> {
         let mut peers: Vec<NodeId> = if group == METADATA_GROUP {
             image.brokers().map(|broker| broker.id).collect()
         } else {
             image.placement(group).map(Placement::candidates).unwrap_or_default()
         };
         peers.retain(|node| *node != self.router.id() && image.broker(*node).is_some());
-        if !uses_peers && !peers.is_empty() {
-            return Ok(Verdict::Waiting { damage: found.clone(), silent: peers, is_purged: false });
-        }
-        let has_records = group != METADATA_GROUP && !image.is_coordinator(group);
-        let cut = if has_records { Cut::Never } else { Cut::Anywhere };
-        let heal = || self.router.node().heal(group, &peers, cut);
-        let verdict = heal().await?;
-        match self.replicas.local_replica(group) {
-            Some(partition) if tier::fill(&self.replicas, &partition).await? => heal().await,
-            None if has_records && self.lacks_its_end(group, &verdict).await? => {
-                self.replace_end(group, &peers).await
-            }
-            Some(_) | None => Ok(verdict),
-        }
+        peers
+    }
+
+    /// Returns whether the controller confirms the sources that `searched` lists. A node that has just
+    /// started may have missed a move, and the nodes that the group has left report an empty log.
+    async fn is_current(&self, searched: &Image, group: GroupId, sources: &dyn Sources) -> bool {
+        let sources_in = |image: &Image| {
+            let is_tiered = image.group(group).map(|(_, _, topic, _)| topic.settings.is_tiered());
+            (self.peers(image, group), is_tiered)
+        };
+        let current = sources.current_image().await;
+        current.is_some_and(|current| sources_in(&current) == sources_in(searched))
+    }
+
+    async fn copy_from(&self, group: GroupId, peers: &[NodeId], cut: Cut) -> io::Result<Verdict> {
+        self.router.node().heal(group, peers, cut).await.map(Verdict::from)
+    }
+
+    /// Fills holes from the tier. A stopped replica has not applied the commands after its hole,
+    /// which list the objects, so it uses the manifest.
+    async fn search_tier(
+        &self,
+        group: GroupId,
+        damage: &Damage,
+        sources: &dyn Sources,
+    ) -> io::Result<tier::Search> {
+        let objects = match self.replicas.local_replica(group).filter(|_| self.is_running(group)) {
+            Some(partition) => partition.tier().snapshot(),
+            None => match sources.manifest(group).await {
+                Manifest::Lists(objects) => objects,
+                Manifest::Absent => return Ok(tier::Search::default()),
+                Manifest::Unreadable => {
+                    return Ok(tier::Search { has_filled: false, is_interrupted: true });
+                }
+            },
+        };
+        tier::fill(&self.replicas, group, &damage.holes, &objects).await
     }
 
     /// Cuts the hole at the end of a stopped log, if the leader has replaced or purged its entries.
     async fn replace_end(&self, group: GroupId, peers: &[NodeId]) -> io::Result<Verdict> {
-        let verdict = self.router.node().heal(group, peers, Cut::AtEnd).await?;
+        let verdict = self.copy_from(group, peers, Cut::AtEnd).await?;
         // Opening the log of a replica that was just removed would create it again.
         let is_hosted =
             self.router.image().placement(group).is_some_and(|it| it.is_on(self.router.id()));
-        let is_cut = match &verdict {
-            Verdict::Intact => true,
-            Verdict::Waiting { damage, .. } | Verdict::Lost(damage) => {
-                !self.is_at_end(group, damage).await?
-            }
+        let is_cut = match verdict.damage() {
+            Some(damage) => !self.is_at_end(group, damage).await?,
+            None => true,
         };
         if is_cut && is_hosted && !self.is_running(group) {
             // A commit position within the cut would report the accepted loss again, as replaced
@@ -214,7 +291,7 @@ impl Healer {
     /// Returns whether a waiting log has a hole at its end. A cut there deletes no record, so the
     /// leader may replace those entries like a lost tail. Nothing else can fill the hole if the
     /// leader's stand-ins for discarded entries have a later term or other offsets. Earlier holes
-    /// must not delay the cut, because only a running replica can use the tier for them.
+    /// must not delay the cut, because a checkpoint may cover them.
     async fn lacks_its_end(&self, group: GroupId, verdict: &Verdict) -> io::Result<bool> {
         let Verdict::Waiting { damage, .. } = verdict else { return Ok(false) };
         self.is_at_end(group, damage).await
@@ -271,7 +348,10 @@ impl Healer {
 
     /// Returns whether the other replicas have purged the damaged entries of a log.
     pub(crate) fn is_purged_elsewhere(&self, group: GroupId) -> bool {
-        matches!(self.verdicts.lock().get(&group), Some(Verdict::Waiting { is_purged: true, .. }))
+        matches!(
+            self.verdicts.lock().get(&group),
+            Some(Verdict::Waiting { awaited: Awaited::Purge, .. })
+        )
     }
 
     /// Adds the offsets and the remedy to the reasons why replicas are stopped or damaged.

@@ -1,7 +1,7 @@
 //! Entries of a partition of which no copy is left.
 //!
 //! ```text
-//!   watch    ── names each loss, and opens a replica that can run despite it
+//!   watch    ── names each loss
 //!   request  ── a discard: finds the replica that performs it, or passes it to the tier
 //!   salvage  ── first saves the records that only the manifest of the tier lists
 //!   replace  ── writes the stand-ins on that replica; the others heal from it
@@ -75,8 +75,6 @@ impl Losses {
             has_queues: topic.is_none_or(|topic| {
                 image.queues().any(|queue| queue.topics.contains_key(&topic.id))
             }),
-            is_rewritten: topic
-                .is_none_or(|it| it.settings.is_tiered() || it.settings.cleaning().is_some()),
         }
     }
 }

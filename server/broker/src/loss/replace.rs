@@ -78,7 +78,7 @@ impl Losses {
         if let Some(replica) = self.router.node().group(group) {
             drop(replica.read(Offset::new(offset), 1).await);
         }
-        Box::pin(self.healer.heal_on_request(group)).await
+        Box::pin(self.healer.heal_on_request(group, &*self.tiering)).await
     }
 
     async fn discard_here(&self, group: GroupId, call: DiscardEntries) -> io::Result<Discard> {
@@ -120,8 +120,7 @@ impl Losses {
         };
         if let Some(manifest) = tier.as_ref().filter(|it| it.is_active && current.is_none()) {
             let has_tail = planned.iter().any(|it| it.filling.is_tail());
-            let remote = self.replicas.remote_tier();
-            let saved = Box::pin(salvage(replica, remote, manifest, has_tail)).await?;
+            let saved = Box::pin(salvage(replica, &self.replicas, manifest, has_tail)).await?;
             let plan = move || io::Result::Ok((replan(&saved, &planned)?, saved));
             (planned, replica) = blocking(plan).await??;
             if planned.is_empty() {
@@ -189,7 +188,7 @@ impl Losses {
         if let Some(replicated) = self.replicas.replicated(group) {
             replicated.counts.forget_all();
         }
-        let is_intact = matches!(Box::pin(self.healer.heal(group)).await?, Verdict::Intact);
+        let is_intact = Box::pin(self.healer.heal(group, &*self.tiering)).await? == Verdict::Intact;
         self.healer.reopen(group);
         Ok(is_intact)
     }
@@ -326,8 +325,7 @@ fn consequences(
                 .to_owned(),
         );
     }
-    // Even a running replica may have passed over it.
-    let loses_trim = |it: &Planned| it.filling.may_have(EntryKind::Trim);
+    let loses_trim = |it: &Planned| !it.was_applied && it.filling.may_have(EntryKind::Trim);
     if tail.is_some() || planned.iter().any(loses_trim) {
         notes.push(
             "if you have trimmed the partition, check that its start has not moved back".to_owned(),

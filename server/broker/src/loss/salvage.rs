@@ -3,43 +3,26 @@
 //! The lost entries may include the commands that listed the last objects. Only the manifest then
 //! lists those, and the next leader would set it aside as an abandoned history.
 
-use crate::healing::tier::{patch, uploaded_entries};
-use protocol::batch::RecordBatch;
+use crate::healing::tier;
+use crate::replicas::Replicas;
 use server_core::partition::stand_ins::DamagedReplica;
 use server_core::tasks::blocking;
-use server_core::tier::{RemoteTier, Tier};
+use server_core::tier::Tier;
 use std::io;
-use std::sync::Arc;
-use std::time::Duration;
-use storage::StoredEntry;
-use tokio::time::{Instant, timeout_at};
 
 /// The stand-ins of a tail need one entry for the skipped offsets, and one for the list of objects.
 const TAIL_ENTRIES_MIN: u64 = 2;
-/// The time for all downloads, during which no other log heals. Filled holes outlast a timeout.
-const DOWNLOAD_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// Fills holes from the objects in `manifest`, and makes room for that list in a tail that is being
 /// discarded. Returns the replica with its remaining damage. The caller holds the healer's lock.
 pub(super) async fn salvage(
-    replica: DamagedReplica,
-    remote: &Arc<RemoteTier>,
+    mut replica: DamagedReplica,
+    replicas: &Replicas,
     manifest: &Tier,
     discards_tail: bool,
 ) -> io::Result<DamagedReplica> {
-    let (applied_end, mut replica) = blocking(move || (replica.applied_end(), replica)).await?;
-    let applied_end = applied_end?;
-    let deadline = Instant::now() + DOWNLOAD_WAIT_MAX;
-    // Only a committed entry is certain to be the one that was uploaded.
-    for hole in replica.damage.holes.iter().filter(|it| it.entries.end <= applied_end) {
-        let entries =
-            timeout_at(deadline, uploaded_entries(remote, manifest, hole)).await.map_err(
-                |_elapsed| io::Error::other("the tier has not provided its records in time"),
-            )?;
-        if let Some(entries) = entries.filter(|it| it.iter().all(is_same_term)) {
-            patch(&replica.store, replica.group, hole, entries).await?;
-        }
-    }
+    // An interrupted search hides nothing: the discard then protects the offsets in the manifest.
+    tier::fill(replicas, replica.group, &replica.damage.holes, manifest).await?;
     blocking(move || {
         if let Some(tail) = replica.damage.tail.filter(|_| discards_tail) {
             replica.store.extend_lost_tail(replica.group, tail.from.plus(TAIL_ENTRIES_MIN))?;
@@ -48,10 +31,4 @@ pub(super) async fn salvage(
         Ok(replica)
     })
     .await?
-}
-
-/// A manifest from before a recovery may have other records at these offsets, from an earlier term.
-fn is_same_term(entry: &StoredEntry) -> bool {
-    RecordBatch::stored(entry.payload.clone())
-        .is_ok_and(|batch| batch.leader_epoch() == entry.header.leader_epoch())
 }

@@ -1,4 +1,4 @@
-//! Acts on the healer's verdicts: names each loss, and opens a replica that can run despite it.
+//! Names the losses that the healer reports, for the errors of clients.
 
 use super::Losses;
 use crate::healing::Verdict;
@@ -44,40 +44,21 @@ impl Losses {
 
     async fn review_loss(&self, group: GroupId, damage: Damage) -> io::Result<()> {
         let replica = self.damaged_replica(group, damage).await;
-        let (runs, replica) = blocking(move || (replica.runs(), replica)).await?;
+        let runs = blocking(move || replica.runs()).await??;
         // Uploaded records are read from the tier, and their hole leaves the log with its eviction.
         let uploaded = self
             .replicas
             .local_replica(group)
             .filter(|_| self.is_running(group))
             .map_or(0, |it| it.tier().snapshot().end);
-        let parts = runs?.into_iter().flat_map(|run| run.parts);
+        let parts = runs.into_iter().flat_map(|run| run.parts);
         let parts = parts.filter(|it| it.offsets.is_empty() || it.offsets.end > uploaded).collect();
-        let mut opened = Ok(());
-        if !self.is_running(group) {
-            let patching = self.healer.lock().await;
-            let passed = blocking(move || {
-                // The verdict predates the lock, and `pass_over` would also skip any newer hole.
-                if !replica.can_pass_over()? || replica.store.damage(group)? != replica.damage {
-                    return Ok(false);
-                }
-                replica.store.pass_over(group).map(|()| true)
-            });
-            let passed = passed.await?;
-            drop(patching);
-            if matches!(passed, Ok(true)) {
-                // The next review names the loss. Until the replica runs, errors stay retriable.
-                self.healer.reopen(group);
-                return Ok(());
-            }
-            opened = passed.map(drop);
-        }
         self.router.set_lost(group, parts);
         // A Kafka response has no room for this message.
         if let Some(loss) = self.router.describe_loss(group, None) {
             tracing::error!("{}: {loss}", self.router.name_of(group));
         }
-        opened
+        Ok(())
     }
 
     pub(super) fn is_running(&self, group: GroupId) -> bool {

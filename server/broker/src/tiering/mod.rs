@@ -10,6 +10,7 @@
 //!   sweep           deletes the objects that a partition has dropped, and finds missing ones
 //!   deleted_topics  deletes the objects of deleted topics
 //!   status          reports sizes, lag and failures
+//!   sources         lists the objects from which a stopped replica can be healed
 //!   discard         gives up records that are lost
 //!   recovery        finds the records that the bucket has beyond those of a survivor
 //!   error           the failures that stall a partition
@@ -24,6 +25,7 @@ mod manifests;
 mod ownership;
 mod recovery;
 mod sealing;
+mod sources;
 mod status;
 mod sweep;
 

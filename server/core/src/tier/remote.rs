@@ -301,29 +301,34 @@ impl RemoteTier {
         })
     }
 
-    /// Returns the uploaded batches of a range of offsets, evicted or not. Returns `None` unless
-    /// all of them can be read now, and fit in `bytes_max`. Needs no running replica.
+    /// Returns the uploaded batches of a range of offsets, evicted or not. Returns `None` if `tier`
+    /// lacks some, or if there are several and they exceed `bytes_max`. Needs no running replica.
     pub fn batches<'a>(
         self: &'a Arc<Self>,
         tier: &'a Tier,
         offsets: Range<u64>,
         bytes_max: usize,
-    ) -> BoxFuture<'a, Option<Vec<RecordBatch>>> {
+    ) -> BoxFuture<'a, Result<Option<Vec<RecordBatch>>, ObjectError>> {
         Box::pin(async move {
             let mut batches = Vec::new();
-            let mut room = bytes_max;
+            let mut bytes = 0;
             let mut next = offsets.start;
             while next < offsets.end {
-                let (end, block) = timeout(WAIT_MAX, self.block_at(tier, next)).await.ok()??;
+                let found = timeout(WAIT_MAX, self.block_at(tier, next)).await;
+                let found = found.map_err(|_elapsed| ObjectError::slow())??;
+                let Some((end, block)) = found else { return Ok(None) };
                 for batch in
                     block.iter().filter(|it| offsets.contains(&it.base_offset().cast_unsigned()))
                 {
-                    room = room.checked_sub(batch.bytes().len())?;
+                    bytes += batch.bytes().len();
+                    if bytes > bytes_max && !batches.is_empty() {
+                        return Ok(None);
+                    }
                     batches.push(batch.clone());
                 }
                 next = end;
             }
-            Some(batches)
+            Ok(Some(batches))
         })
     }
 
@@ -332,16 +337,19 @@ impl RemoteTier {
         self: &Arc<Self>,
         tier: &Tier,
         offset: u64,
-    ) -> Option<(u64, Arc<Vec<RecordBatch>>)> {
-        let Piece::Object(mut object) = tier.piece_at(offset) else { return None };
+    ) -> Result<Option<(u64, Arc<Vec<RecordBatch>>)>, ObjectError> {
+        let Piece::Object(mut object) = tier.piece_at(offset) else { return Ok(None) };
         if object.page.is_some() {
-            let objects = self.page(&tier.path_of(&object), &object).await.ok()?;
-            object = *objects.iter().find(|it| offset < it.name.next)?;
+            let objects = self.page(&tier.path_of(&object), &object).await?;
+            let Some(paged) = objects.iter().find(|it| offset < it.name.next) else {
+                return Ok(None);
+            };
+            object = *paged;
         }
         let path = tier.path_of(&object);
-        let index = self.index(&path, &object).await.ok()?;
-        let block = index.blocks_from(offset).first()?;
-        Some((block.offsets.end, self.block(&path, block).await.ok()?))
+        let index = self.index(&path, &object).await?;
+        let Some(block) = index.blocks_from(offset).first() else { return Ok(None) };
+        Ok(Some((block.offsets.end, self.block(&path, block).await?)))
     }
 
     /// Returns the objects of a page.

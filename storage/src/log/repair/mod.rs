@@ -2,6 +2,7 @@
 
 mod filling;
 mod layout;
+mod note;
 mod running;
 mod survey;
 mod unopened;
@@ -10,7 +11,6 @@ pub(crate) use filling::Filling;
 pub(crate) use unopened::UnopenedLog;
 
 use super::LogCore;
-use super::known_damage::NOTED_MAX;
 use super::notes::{Note, store_note};
 use super::summaries::forget_contents;
 use crate::hole::{Damage, Outline};
@@ -82,25 +82,6 @@ impl AnyLog<'_> {
         match self {
             Self::Open(core) => core.finish(filling),
             Self::Unopened(log) => log.finish(filling),
-        }
-    }
-
-    pub(crate) fn pass_over(&self) -> io::Result<()> {
-        let damage = self.examine()?;
-        let runs = damage.holes.chunk_by(|a, b| a.entries.end == b.entries.start);
-        let passed: Vec<Range<Index>> = runs
-            .filter_map(|run| Some(run.first()?.entries.start..run.last()?.entries.end))
-            .collect();
-        if damage.tail.is_some() || passed.len() > NOTED_MAX {
-            let message = format!("the log cannot be opened while {damage}");
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
-        }
-        match self {
-            Self::Open(core) => {
-                core.lock().damage.passed = passed;
-                core.save_damage()
-            }
-            Self::Unopened(log) => log.pass_over(passed),
         }
     }
 

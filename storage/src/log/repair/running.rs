@@ -4,11 +4,10 @@
 //! interferes.
 
 use super::filling::Filling;
+use super::note::DamageNote;
 use super::survey::{Bounds, End, Survey};
 use crate::hole::{Damage, Outline};
 use crate::log::catalogue::SealedSegmentMeta;
-use crate::log::known_damage::DamageNote;
-use crate::log::notes::{Note, load_note, store_note};
 use crate::log::summaries::forget_contents;
 use crate::log::{LogCore, OpKind};
 use crate::{Fault, Index, StoredEntry};
@@ -20,9 +19,7 @@ use std::sync::Arc;
 impl LogCore {
     /// Finds the holes that the log had when it was last open.
     pub(in crate::log) fn restore_damage(&self) -> io::Result<()> {
-        let note = load_note(&self.shared.state, self.group(), Note::Damage)?;
-        let DamageNote { segments, passed } = note.unwrap_or_default();
-        self.lock().damage.passed = passed;
+        let segments = DamageNote::load(&self.shared.state, self.group())?.segments;
         for bounds in segments.into_iter().filter_map(|first| self.sealed_bounds(first)) {
             self.publish(bounds.survey(&self.shared.engine)?);
         }
@@ -143,10 +140,10 @@ impl LogCore {
         }
     }
 
-    pub(super) fn save_damage(&self) -> io::Result<()> {
+    fn save_damage(&self) -> io::Result<()> {
         self.forget_repaired_damage();
-        let note = Some(self.lock().damage.note()).filter(|note| !note.segments.is_empty());
-        store_note(&self.shared.state, self.group(), Note::Damage, note.as_ref())
+        let damage = self.lock().damage.damage();
+        DamageNote::new(&damage.holes).store(&self.shared.state, self.group())
     }
 
     pub(super) fn fill(&self, filling: &mut Filling, entry: StoredEntry) -> io::Result<()> {

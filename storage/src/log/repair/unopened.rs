@@ -5,13 +5,13 @@
 
 use super::filling::Filling;
 use super::layout::Layout;
+use super::note::{DamageNote, NOTED_MAX};
 use super::survey::{Bounds, End, Survey};
 use crate::engine::RecoverError;
 use crate::hole::Damage;
-use crate::log::catalogue::{SealedSegmentMeta, SegmentRow};
+use crate::log::catalogue::SegmentRow;
 use crate::log::core::{durable_mark, put_durable_mark, row_key};
-use crate::log::known_damage::{DamageNote, NOTED_MAX};
-use crate::log::notes::{Note, load_note, store_note};
+use crate::log::notes::{Note, store_note};
 use crate::log::packed::packs_key;
 use crate::log::summaries::forget_contents;
 use crate::log::{LogCore, SharedLogResources};
@@ -35,7 +35,7 @@ impl UnopenedLog<'_> {
     /// Surveys the segments that opening the log reads or rejects, and those with known holes.
     pub(super) fn examine(self) -> io::Result<Damage> {
         let SharedLogResources { engine, state, .. } = self.shared;
-        let note = self.note()?;
+        let note = DamageNote::load(state, self.group)?;
         let packs = state.get(Table::Node, &packs_key(self.group))?;
         let packs: Option<Position> = packs.map(|row| codec::decode(&row)).transpose()?;
         let mut damage = Damage::default();
@@ -63,7 +63,7 @@ impl UnopenedLog<'_> {
         }
         // The note comes first, because a rewritten segment is no longer rejected, and the next
         // examination would skip its holes if it is sealed.
-        self.save_note(&DamageNote::new(&damage.holes, note.passed))?;
+        DamageNote::new(&damage.holes).store(state, self.group)?;
         for survey in rewrites {
             self.finish(self.begin(survey)?)?;
         }
@@ -79,23 +79,14 @@ impl UnopenedLog<'_> {
         }
     }
 
-    fn note(self) -> io::Result<DamageNote> {
-        Ok(load_note(&self.shared.state, self.group, Note::Damage)?.unwrap_or_default())
-    }
-
-    fn save_note(self, note: &DamageNote) -> io::Result<()> {
-        let note = Some(note).filter(|note| !note.segments.is_empty());
-        store_note(&self.shared.state, self.group, Note::Damage, note)
-    }
-
     /// Marks a segment for the next [`Self::examine`]. The scrubber skips unopened logs, so the
     /// damage would otherwise never be repaired.
     fn suspect(self, segment: Index) -> io::Result<()> {
-        let mut note = self.note()?;
+        let mut note = DamageNote::load(&self.shared.state, self.group)?;
         if note.segments.len() < NOTED_MAX {
             note.segments.insert(segment);
         }
-        self.save_note(&note)
+        note.store(&self.shared.state, self.group)
     }
 
     pub(super) fn read_intact(
@@ -179,27 +170,6 @@ impl UnopenedLog<'_> {
         }
         put_durable_mark(state, self.group, durable)?;
         state.durable_flush()
-    }
-
-    /// Seals the segments that have holes, because a log does not scan a sealed segment to open it.
-    pub(super) fn pass_over(self, passed: Vec<Range<Index>>) -> io::Result<()> {
-        // The note precedes the rows, because an open log surveys only the noted segments at first.
-        self.save_note(&DamageNote { passed, ..self.note()? })?;
-        let surveys = self.layout()?.segments.into_iter().filter_map(|(_, survey)| survey);
-        for survey in surveys.filter(|survey| !survey.holes.is_empty()) {
-            let Some(sealed) = survey.summary.clone().seal() else { continue };
-            let written_ms = self.shared.engine.written_ms(survey.bounds.id)?;
-            let appended_ms = Some(written_ms.unwrap_or_else(|| self.shared.clock.now_ms()));
-            // The frames of a torn tail would overlap the next segment.
-            if matches!(survey.bounds.end, End::Open(_)) || self.is_rejected(&survey.bounds)? {
-                self.finish(self.begin(survey)?)?;
-            }
-            self.put_row(
-                sealed.first,
-                &SegmentRow::Sealed(SealedSegmentMeta { appended_ms, ..sealed }),
-            )?;
-        }
-        self.shared.state.durable_flush()
     }
 
     /// Gives a log with a lost tail an end that is `offsets` after its last known offset.

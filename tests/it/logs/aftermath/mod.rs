@@ -2,6 +2,7 @@
 //! scrubs and comparisons would find the damage first.
 
 mod purges;
+mod restarts;
 
 use super::comparison::tamper::open_log;
 use crate::copies::site::Site;

@@ -8,6 +8,7 @@ use crate::kafka::transactions::session::Session;
 use crate::kafka::{FETCH, fetch_request};
 use protocol::kafka::ErrorCode;
 use serde_json::{Value, json};
+use storage::EntryKind;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_reader_stops_at_lost_offsets_until_they_are_discarded() {
@@ -52,33 +53,40 @@ async fn every_reader_stops_at_lost_offsets_until_they_are_discarded() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_batch_in_the_active_segment_stops_neither_writes_nor_other_reads() {
+async fn a_replica_waits_at_a_lost_batch_that_it_has_not_applied() {
     let mut site = start(1, "").await;
     produce(&site, 3).await;
     damage(&mut site, |frames| data_at(frames, 2).damage_payload()).await;
-    eventually("the replica opens", async || {
-        site.try_produce("t").await.is_success().then_some(())
-    })
-    .await;
-    let discard = await_loss(&site, 2, "offsets 2 to 3").await;
-    let page = site.get("/v1/topics/t/partitions/0/records?offset=4").await;
-    assert_eq!(crate::harness::http::offsets(&page), [4, 5, 6]);
+    let discard = await_loss(&site, 4, "offsets 2 to 3").await;
+    assert!(!site.try_produce("t").await.is_success());
     site.run_ok(&discard).await;
+    assert!(site.try_produce("t").await.is_success());
     assert_eq!(offsets(&site).await, [0, 1, 4, 5, 6]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_plain_topic_stays_readable_without_its_last_segment() {
+async fn a_lost_trim_brings_back_no_record_without_consent() {
+    let mut site = start(1, "").await;
+    produce(&site, 2).await;
+    site.run_ok("topic trim t -p 0 --before 2 --yes").await;
+    produce(&site, 1).await;
+    damage(&mut site, |frames| {
+        frames.iter().find(|it| it.kind == EntryKind::Trim as u8).unwrap().damage_payload();
+    })
+    .await;
+    let result = site.run_ok(&await_loss(&site, 0, "entries before offset 4").await).await;
+    assert!(result.stderr.contains("its start has not moved back"), "{result:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plain_topic_continues_without_its_last_segment() {
     let mut site = start(1, "").await;
     produce(&site, 1).await;
     seal(&site).await;
     produce(&site, 2).await;
     damage(&mut site, |frames| std::fs::remove_file(&data_at(frames, 4).path).unwrap()).await;
-    let discard = await_loss(&site, 3, "offsets 3 to 7").await;
-    let page = site.get("/v1/topics/t/partitions/0/records?offset=0").await;
-    assert_eq!(crate::harness::http::offsets(&page), [0, 1, 2]);
+    site.run_ok(&await_loss(&site, 3, "offsets 3 to 7").await).await;
     produce(&site, 1).await;
-    site.run_ok(&discard).await;
     assert_eq!(offsets(&site).await, [0, 1, 2, 8, 9]);
 }
 

@@ -26,7 +26,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use storage::damage::Damage;
-use storage::pack::{self, PackIndex};
+use storage::pack::PackIndex;
 use storage::{EntryKind, Index, Remains, Store, StoredEntry};
 use survey::Survey;
 
@@ -48,8 +48,6 @@ pub struct DamagedReplica {
     /// Whether a move is in progress, so that the log may rightly have another membership.
     pub is_moving: bool,
     pub has_queues: bool,
-    /// Whether the topic is tiered or compacted, which commands in its log control.
-    pub is_rewritten: bool,
 }
 
 /// Adjacent holes, which are discarded together.
@@ -116,26 +114,6 @@ impl DamagedReplica {
                 .extend(fillings.map(|filling| Planned { filling, was_applied: after.is_some() }));
         }
         Ok(planned)
-    }
-
-    /// Returns the index after the last entry that the replica is known to have applied.
-    pub fn applied_end(&self) -> io::Result<Index> {
-        let stored = self.states_around(&(u64::MAX..u64::MAX))?.0.next_index;
-        Ok(self.running.as_ref().map_or(stored, |it| it.next_index.max(stored)))
-    }
-
-    /// Returns whether the replica can run without its lost entries.
-    pub fn can_pass_over(&self) -> io::Result<bool> {
-        let applied = self.states_around(&(u64::MAX..u64::MAX))?.0.next_index.get();
-        let needs_commands = self.has_queues || self.is_rewritten;
-        let has_index =
-            |hole: &Filling| hole.fixed.values().any(|(kind, it)| pack::is_index(*kind, it));
-        Ok(!self.holes_with_packs()?.iter().any(has_index)
-            && self.damage.tail.is_none()
-            && self
-                .plan(|first| first >= applied)?
-                .iter()
-                .all(|it| is_harmless(&it.filling, needs_commands)))
     }
 
     /// Returns the holes, with the stand-ins for the active packs and their index.
@@ -218,15 +196,4 @@ fn holes_of(damage: &Damage) -> Vec<Filling> {
         )
     });
     holes.chain(tail).collect()
-}
-
-/// Returns whether no state depends on a hole, except perhaps the log start offset.
-fn is_harmless(hole: &Filling, needs_commands: bool) -> bool {
-    hole.markers.is_empty()
-        && hole.doubts.is_empty()
-        && !hole.is_overfull
-        && !hole.is_tail()
-        && hole.fixed.values().all(|(kind, payload)| pack::is_pack(*kind, payload))
-        && hole.opened.is_empty()
-        && !(needs_commands && hole.may_have(EntryKind::Command))
 }

@@ -134,20 +134,3 @@ fn a_replay_of_stand_ins_shows_no_aborted_record_and_hides_only_named_ones() {
         }
     }
 }
-
-#[test]
-fn only_a_hole_on_which_no_state_depends_is_harmless() {
-    let records = Filling::new(4..5, 30..40, None);
-    let marker = (ProducerEpoch { id: 1, epoch: 0 }, Decision::Abort);
-    assert!(is_harmless(&records, true));
-    assert!(is_harmless(&Filling::new(4..6, 30..40, None), false));
-    for hole in [
-        Filling::new(4..6, 30..40, None),
-        Filling::new(4..5, 30..30, None),
-        Filling::new(4..5, 0..SKIPPED_OFFSETS.into(), None),
-        Filling { markers: vec![marker], ..Filling::new(4..5, 30..31, None) },
-        Filling { doubts: vec![String::new()], ..records },
-    ] {
-        assert!(!is_harmless(&hole, true), "{hole:?}");
-    }
-}
