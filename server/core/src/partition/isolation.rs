@@ -5,7 +5,8 @@
 //! a compacted log. Backups and mirrors also get the commit markers.
 //!
 //! A Kafka client drops a producer's batches from the start of a listed transaction to the next
-//! abort marker. So the list of a response never has a transaction whose marker the response skips.
+//! abort marker. So a response lists a transaction only if the next marker of its producer is its
+//! own.
 
 use super::aborts::{AbortIndex, is_pruned};
 use super::{LogEnds, Partition, PartitionFetchResult, PartitionReadError, end_offset};
@@ -15,6 +16,7 @@ use protocol::api::Isolation;
 use protocol::batch::{Decision, RecordBatch};
 use raft::Offset;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::{Deref, Range};
 use storage::planted;
@@ -131,9 +133,9 @@ pub(super) fn hide_batches(
 /// Returns the transactions among `aborted` that a Kafka client must be told with `batches`, sorted
 /// by first offset, and removes the batches of all others.
 ///
-/// A repack or a discard can remove an abort marker while an index still has its transaction. If
-/// that transaction were listed, the client would also drop the producer's later, committed
-/// batches.
+/// A repack or a discard can remove an abort marker while an index still has its transaction, and a
+/// discard can put the marker of an earlier transaction after its start. A client would then drop
+/// the producer's later, committed batches, or deliver the aborted ones.
 pub(super) fn list_aborts(
     batches: &mut Vec<RecordBatch>,
     mut aborted: Vec<AbortedTransaction>,
@@ -144,11 +146,25 @@ pub(super) fn list_aborts(
     if planted!(AbortWithoutMarker) {
         return aborted;
     }
-    let unmarked: Vec<_> =
-        aborted.extract_if(.., |transaction| skips_marker(batches, transaction)).collect();
-    // These batches precede their marker, so the last batch stays and tells where the read ended.
-    let unmarked = AbortedSet::new(&unmarked);
-    batches.retain(|batch| !unmarked.has_batch(batch));
+    let markers: BTreeSet<(i64, u64)> = batches
+        .iter()
+        .filter(|batch| batch.is_control())
+        .map(|marker| (marker.producer_id(), base_offset(marker)))
+        .collect();
+    let misleads = |transaction: &mut AbortedTransaction| {
+        let AbortedTransaction { producer_id, first_offset, marker_offset } = *transaction;
+        let next_marker = markers.range((producer_id, first_offset)..).next();
+        next_marker.is_some_and(|next| *next < (producer_id, marker_offset))
+            || skips_marker(batches, transaction)
+    };
+    let unlisted = AbortedSet::new(&aborted.extract_if(.., misleads).collect::<Vec<_>>());
+    // The last batch tells the client where the read ended.
+    if let Some(last) =
+        batches.last_mut().filter(|last| !last.is_control() && unlisted.has_batch(last))
+    {
+        *last = last.to_hole();
+    }
+    batches.retain(|batch| batch.is_control() || !unlisted.has_batch(batch));
     aborted
 }
 
@@ -228,7 +244,9 @@ fn base_offset(batch: &RecordBatch) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::prelude::*;
     use protocol::batch::{Compression, Record};
+    use std::collections::BTreeMap;
 
     fn write(offset: i64) -> RecordBatch {
         let batch = RecordBatch::build(&[Record::default()], Compression::None);
@@ -260,5 +278,94 @@ mod tests {
         assert_eq!(present(vec![write(0), write(2), write(4)]), (vec![0, 4], false));
         assert_eq!(present(vec![write(2), RecordBatch::hole(3, 5)]), (vec![3], false));
         assert_eq!(present(vec![write(2), marker(9, Decision::Abort)]), (vec![9], false));
+    }
+
+    #[test]
+    fn an_abort_that_begins_before_the_marker_of_another_is_neither_listed_nor_returned() {
+        let aborted = AbortedTransaction { producer_id: 7, first_offset: 2, marker_offset: 5 };
+        let log = [marker(2, Decision::Abort), write(3), write(4), marker(5, Decision::Abort)];
+        for (read, offsets) in [(4, vec![2, 5]), (3, vec![2, 4])] {
+            let mut batches = log[..read].to_vec();
+            assert_eq!(list_aborts(&mut batches, vec![aborted]), []);
+            assert_eq!(batches.iter().map(base_offset).collect::<Vec<_>>(), offsets);
+            assert!(batches.iter().all(|batch| batch.is_control() || batch.record_count() == 0));
+        }
+    }
+
+    /// Returns a batch of one offset: a record if there is no decision, and otherwise a marker.
+    fn step(offset: usize, (producer, commits): (i64, Option<bool>)) -> RecordBatch {
+        let offset = i64::try_from(offset).unwrap();
+        let decision =
+            commits.map(|commits| if commits { Decision::Commit } else { Decision::Abort });
+        decision
+            .map_or_else(
+                || write(offset).with_producer(producer, 0, 0),
+                |decision| RecordBatch::marker(producer, 0, decision, 0),
+            )
+            .with_base_offset(offset)
+    }
+
+    fn aborts_in(log: &[RecordBatch]) -> Vec<AbortedTransaction> {
+        let mut open = BTreeMap::new();
+        let mut aborted = Vec::new();
+        for batch in log {
+            let (producer_id, offset) = (batch.producer_id(), base_offset(batch));
+            let Some(decision) = batch.decision().unwrap() else {
+                open.entry(producer_id).or_insert(offset);
+                continue;
+            };
+            let first = open.remove(&producer_id).filter(|_| decision == Decision::Abort);
+            aborted.extend(first.map(|first_offset| AbortedTransaction {
+                producer_id,
+                first_offset,
+                marker_offset: offset,
+            }));
+        }
+        aborted
+    }
+
+    /// Returns the offsets that a Kafka client delivers.
+    fn delivered(batches: &[RecordBatch], listed: &[AbortedTransaction]) -> Vec<u64> {
+        let mut listed = listed.iter().peekable();
+        let mut aborting = BTreeSet::new();
+        let mut offsets = Vec::new();
+        for batch in batches {
+            while let Some(begun) = listed.next_if(|it| it.first_offset <= base_offset(batch)) {
+                aborting.insert(begun.producer_id);
+            }
+            match batch.decision().unwrap() {
+                Some(Decision::Abort) => drop(aborting.remove(&batch.producer_id())),
+                None if batch.record_count() > 0 && !aborting.contains(&batch.producer_id()) => {
+                    offsets.push(base_offset(batch));
+                }
+                Some(Decision::Commit) | None => {}
+            }
+        }
+        offsets
+    }
+
+    proptest! {
+        #[test]
+        fn a_kafka_client_gets_the_records_of_other_readers_whatever_markers_a_discard_writes(
+            steps in prop::collection::vec((1..3_i64, any::<Option<bool>>()), 24),
+            stand_ins in prop::collection::btree_map(0..24_usize, any::<Option<(bool, bool)>>(), 0..6),
+            from in 0..12_usize,
+            end in 12..=24_usize,
+        ) {
+            let mut log: Vec<_> = steps.into_iter().enumerate().map(|(at, it)| step(at, it)).collect();
+            let mut aborted = aborts_in(&log);
+            aborted.retain(|it| it.marker_offset >= base_offset(&log[from]));
+            for (at, marker) in stand_ins {
+                log[at] = match marker {
+                    Some((is_second, commits)) => step(at, (1 + i64::from(is_second), Some(commits))),
+                    None => log[at].to_hole(),
+                };
+            }
+            let (mut raw, mut filtered) = (log[from..end].to_vec(), log[from..end].to_vec());
+            hide_batches(&mut filtered, &aborted, ReadView::COMMITTED);
+            let listed = list_aborts(&mut raw, aborted);
+            prop_assert_eq!(delivered(&raw, &listed), delivered(&filtered, &[]));
+            prop_assert_eq!(raw.last().map(end_offset), filtered.last().map(end_offset));
+        }
     }
 }

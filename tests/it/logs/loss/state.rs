@@ -58,6 +58,30 @@ async fn a_lost_marker_is_restored_if_its_outcome_is_known_and_aborts_only_with_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_stand_in_of_an_abort_marker_does_not_end_the_next_transaction() {
+    let mut site = start(1, "").await;
+    let mut producer = site.transactional_producer("p").await;
+    for (records, end) in [(1, 2), (3, 6)] {
+        for _ in 0..records {
+            producer.produce("t", 0, &[&format!("{TAG} and aborted")]).await;
+        }
+        producer.abort().await;
+        site.wait_for_stable_offset(end).await;
+    }
+    producer.produce("t", 0, &[&format!("{TAG}6")]).await;
+    producer.commit().await;
+    site.wait_for_stable_offset(8).await;
+    seal(&site).await;
+    // The first marker, and the admission and the first record of the second transaction.
+    damage(&mut site, |frames| {
+        frames.iter().skip_while(|it| !it.is_data_at(1)).take(3).for_each(Frame::destroy);
+    })
+    .await;
+    site.run_ok(&await_loss(&site, 1, "offsets 1 to 2").await).await;
+    assert_committed(&site, &[6]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_new_replica_gets_the_state_that_the_lost_entries_had_produced() {
     let mut site = start(1, "").await;
     transact(&site, &[true, false, true]).await;
