@@ -4,7 +4,9 @@ use crate::commit::{CommitStep, CommitThreads, ManualCommitDriver};
 use crate::counters::Counters;
 use crate::directory::Directory;
 use crate::disk::Disk;
-use crate::engine::segment::{HelperThreadMode, JournalLimits, SegmentEngine, discard_leftovers};
+use crate::engine::segment::{
+    HelperThreadMode, JournalLimits, SegmentEngine, Versions, discard_leftovers,
+};
 use crate::engine::sled::SledEngine;
 use crate::engine::{Engine, OnCorruption};
 use crate::finding::{Finding, LastStop, Restart, lost_state};
@@ -583,7 +585,10 @@ fn open_shared(
             if !engine.has_journal() {
                 next_stop = LastStop::Unknown;
             }
-            (Arc::new(engine), finding)
+            // A salvage takes whatever records there are, and may have copied a file of a running
+            // node before the state store.
+            let versions = Versions((purpose != Purpose::Salvage).then(|| state.clone()));
+            (Arc::new(engine.with_versions(versions)), finding)
         }
         EngineKind::Sled => {
             let (engine, finding) =

@@ -14,7 +14,7 @@ use storage::{
     EngineKind, Entry, EntryKind, GroupId, Index, Log, Note, Offset, Store, StoredEntry,
 };
 
-const GROUP: GroupId = GroupId::new(7);
+pub const GROUP: GroupId = GroupId::new(7);
 const ENTRIES: u64 = 80;
 
 /// Writes batches and commands of several terms to three segments, and closes the store.
@@ -38,7 +38,7 @@ fn write_log(dir: &Path, engine: EngineKind) -> (Model, Vec<Range<Index>>) {
     (model, segments)
 }
 
-fn segment_path(dir: &Path, segment: &Range<Index>) -> PathBuf {
+pub fn segment_path(dir: &Path, segment: &Range<Index>) -> PathBuf {
     dir.join(format!("segments/{GROUP}/{:020}.log", segment.start.get()))
 }
 
@@ -54,7 +54,7 @@ fn frames(model: &Model, segment: &Range<Index>) -> Vec<(u64, Range<usize>)> {
 }
 
 /// Finds all damage as a node does: by opening the log, and by scrubbing it.
-fn find_damage(store: &Store) -> Damage {
+pub fn find_damage(store: &Store) -> Damage {
     if store.log(GROUP).is_err() {
         store.damage(GROUP).unwrap();
     }
@@ -68,7 +68,7 @@ fn find_damage(store: &Store) -> Damage {
     store.damage(GROUP).unwrap()
 }
 
-fn indexes(damage: &Damage) -> BTreeSet<u64> {
+pub fn indexes(damage: &Damage) -> BTreeSet<u64> {
     damage.holes.iter().flat_map(|hole| hole.entries.start.get()..hole.entries.end.get()).collect()
 }
 

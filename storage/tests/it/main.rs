@@ -29,6 +29,7 @@ mod log_shortages;
 mod log_stalls;
 mod log_stepped;
 mod log_store;
+mod log_versions;
 mod logs;
 mod shared_damage;
 mod state_shrink;

@@ -28,7 +28,8 @@ const USED_BYTES: usize = CRC_POSITION + 4;
 pub(super) struct FileHeader {
     pub(super) id: SegmentId,
     pub(super) base_offset: Offset,
-    /// A random value that changes each time the file is reused.
+    /// A random value that changes each time the file is reused. The file that replaces this one
+    /// has the next value (see `versions`).
     pub(super) salt: u64,
 }
 

@@ -17,6 +17,8 @@
 //! - Data covered by a completed barrier is either read back byte for byte or reported as corrupt.
 //!   It is never altered or skipped.
 //! - A frame from a file's previous use, or from beyond a truncation point, is never valid.
+//! - A segment has one current file. The journal never restores an earlier one, and one that a
+//!   compaction has replaced is never read (see `versions`).
 //! - A file stays open until its writes are synced, so that the sync reports a failed writeback.
 //! - After a failed write or sync, a segment rejects both until it is recovered. Recovery rewrites
 //!   all frames that are not known to have been durable.
@@ -38,6 +40,7 @@ mod sealed;
 mod search;
 mod spares;
 mod stored_index;
+mod versions;
 mod window;
 
 pub use barrier::{Barrier, plan_barrier};
@@ -45,6 +48,7 @@ pub use frame::frame_bytes;
 pub use header::HEADER_BYTES;
 pub(crate) use journal::{JournalLimits, is_worth_journaling};
 pub(crate) use spares::{HelperThreadMode, discard_leftovers};
+pub(crate) use versions::Versions;
 
 use super::batches::{BatchRead, ReadPlan};
 use super::repair::{Rebuild, Search};
@@ -99,6 +103,7 @@ pub struct SegmentEngine {
     indexes: StoredIndexes,
     spares: Spares,
     journal: Journal,
+    versions: Versions,
     syncs_max: usize,
 }
 
@@ -176,9 +181,15 @@ impl SegmentEngine {
             indexes,
             spares,
             journal,
+            versions: Versions::default(),
             syncs_max,
         };
         Ok((engine, finding))
+    }
+
+    /// Makes the engine reject the files that a compaction has replaced.
+    pub(crate) fn with_versions(self, versions: Versions) -> Self {
+        Self { versions, ..self }
     }
 
     /// Returns whether the journal exists. It may not on a full disk.
@@ -242,7 +253,10 @@ impl SegmentEngine {
         match self.slot(id)? {
             SegmentSlot::Active(active) => Ok(Arc::clone(active.file())),
             SegmentSlot::Sealed(sealed) => self.retry_on_emfile(|| {
-                let open = || sealed.open(&*self.disk, &self.indexes, self.next_first(id));
+                let open = || {
+                    self.set_aside_if_superseded(id)?;
+                    sealed.open(&*self.disk, &self.indexes, self.next_first(id))
+                };
                 self.sealed_files.get(&sealed, open)
             }),
         }
@@ -390,6 +404,7 @@ impl SegmentEngine {
         known: KnownSegmentState,
     ) -> Result<Arc<dyn DiskFile>, RecoverError> {
         let was_durable = known.durable.is_some_and(|durable| durable >= id.first);
+        self.set_aside_if_superseded(id)?;
         match self.retry_on_emfile(|| self.disk.open(&self.path(id))) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && was_durable => {
                 Err(self.corrupt(id, "the file is gone, and it held durable entries".into()))
@@ -402,9 +417,40 @@ impl SegmentEngine {
         none_if_missing(self.retry_on_emfile(|| self.disk.open(&self.path(id))))
     }
 
+    /// Returns the salt of the file that has the segment's name, if its header is readable.
+    fn salt_on_disk(&self, id: SegmentId) -> io::Result<Option<u64>> {
+        let Some(file) = self.open_if_present(id)? else { return Ok(None) };
+        let header = FileHeader::read_corrected(&*file)?;
+        Ok(header.filter(|header| header.id == id).map(|header| header.salt))
+    }
+
+    /// Moves a file away that a compaction has replaced. The segment is then missing, and is
+    /// healed.
+    fn set_aside_if_superseded(&self, id: SegmentId) -> io::Result<()> {
+        // The row is read first, because a compaction writes it after its file is in place.
+        let Some(oldest) = self.versions.oldest(id)? else { return Ok(()) };
+        if !self.salt_on_disk(id)?.is_some_and(|salt| versions::is_superseded(salt, oldest)) {
+            return Ok(());
+        }
+        let (path, aside) = (self.path(id), self.set_aside_path(id));
+        let (from, to) = (path.display(), aside.display());
+        tracing::error!("{from} is a version from before a compaction; moving it to {to}");
+        none_if_missing(self.disk.rename(&path, &aside)).map(drop)
+    }
+
+    /// Returns the header of a file that will replace that of the segment.
+    fn next_header(&self, id: SegmentId, base_offset: Offset) -> io::Result<FileHeader> {
+        let previous = self.salt_on_disk(id)?.or(self.versions.oldest(id)?);
+        Ok(match previous {
+            Some(salt) => FileHeader { id, base_offset, salt: salt.wrapping_add(1) },
+            None => FileHeader::new(id, base_offset),
+        })
+    }
+
     /// Renames a replacement file over the segment, unless the segment was removed while the
     /// replacement was being written.
     fn install_replacement(&self, segment: SegmentId, spare: &Path) -> io::Result<()> {
+        self.journal.release(segment)?;
         let mut slots = self.slots_mut();
         let Some(slot) = slots.get_mut(&segment) else {
             return Err(io::ErrorKind::NotFound.into());
@@ -503,6 +549,8 @@ impl Engine for SegmentEngine {
             let message = format!("{}: exists", path.display());
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
         }
+        // A truncation, or the removal of an earlier replica, may have freed this name in this lap.
+        self.journal.release(segment)?;
         let group_dir = self.ensure_group_dir(segment.group)?;
         let spare = self.retry_on_emfile(|| self.spares.take())?;
         let header = FileHeader::new(segment, base_offset);
@@ -598,17 +646,18 @@ impl Engine for SegmentEngine {
     fn replace(&self, segment: SegmentId, frames: NextFrames<'_>) -> io::Result<()> {
         let previous = self.segment_file(segment)?;
         let outcome = FileHeader::read(&*previous.file)?;
-        let base_offset = expect_header(&outcome, segment, &previous.path)?.base_offset;
+        let header = expect_header(&outcome, segment, &previous.path)?;
+        let header = FileHeader { salt: header.salt.wrapping_add(1), ..header };
         let next = previous.with_extent(|extent| extent.end.index);
         let spare = self.spares.create_empty()?;
-        let replaced = Replacement::begin(&spare, FileHeader::new(segment, base_offset))
+        let replaced = Replacement::begin(&spare, header)
             .and_then(|replacement| replacement.fill(frames, next))
             .and_then(|()| self.install_replacement(segment, &spare.path));
         if replaced.is_err() {
             // The spare may already have been renamed into place, or removed with its group.
             none_if_missing(self.spares.discard(&spare.path))?;
         }
-        replaced
+        replaced.and_then(|()| self.versions.supersede_before(segment, header.salt))
     }
 
     fn remove(&self, segment: SegmentId) -> io::Result<()> {
@@ -638,7 +687,7 @@ impl Engine for SegmentEngine {
                 self.spares.discard(&spare.path)
             });
         }
-        synced.map(drop)
+        synced.and_then(|_| self.versions.remove(segment))
     }
 
     fn remove_group(&self, group: GroupId) -> io::Result<()> {
@@ -654,7 +703,8 @@ impl Engine for SegmentEngine {
         none_if_missing(self.spares.discard(&self.group_dir(group)))?;
         // Sync even if the directory was gone. After a failed sync, a power cut could otherwise
         // bring the segments back without the rows that the caller deletes next.
-        self.disk.sync_dir(&self.segments_dir)
+        self.disk.sync_dir(&self.segments_dir)?;
+        self.versions.remove_group(group)
     }
 
     fn read(
@@ -712,14 +762,16 @@ impl Engine for SegmentEngine {
     }
 
     fn search(self: Arc<Self>, segment: SegmentId, from: Index) -> io::Result<Search> {
+        self.set_aside_if_superseded(segment)?;
         let open = |file| FileSearch::open(file, segment);
         let search = match self.open_if_present(segment)? {
             Some(file) => open(file)?,
             // A deleted file keeps its contents for as long as it is open.
             None => match self.segment_file(segment) {
-                Ok(unlinked) => {
-                    open(Arc::clone(&unlinked.file))?.map(FileSearch::in_need_of_rewrite)
-                }
+                Ok(unlinked) => open(Arc::clone(&unlinked.file))?
+                    // An earlier version may have been copied over it.
+                    .filter(|search| search.seed() == unlinked.seed)
+                    .map(FileSearch::in_need_of_rewrite),
                 Err(_closed) => None,
             },
         };

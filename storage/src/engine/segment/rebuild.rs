@@ -35,7 +35,7 @@ impl FileRebuild {
         segment: SegmentId,
         base_offset: Offset,
     ) -> io::Result<Self> {
-        let header = FileHeader::new(segment, base_offset);
+        let header = engine.next_header(segment, base_offset)?;
         let rebuild = Self {
             spare: engine.spares.create_empty()?,
             engine,

@@ -18,7 +18,8 @@
 //!
 //! Code that modifies bytes that may be in the journal, as opposed to appending, must first settle
 //! the segment. Settling syncs the file and ensures that its earlier journal records are never
-//! replayed.
+//! replayed. Code that gives a segment's name to another file must first release the segment. If
+//! that file were lost, a replay would otherwise bring back the earlier one, with valid checksums.
 
 mod lap;
 mod record;
@@ -89,14 +90,21 @@ struct State {
 /// What the current lap holds.
 #[derive(Default)]
 struct Contents {
-    /// The segments that have bytes in this lap. Each holds its file until the file itself has been
-    /// synced.
-    segments: BTreeMap<SegmentId, Option<Arc<SegmentFile>>>,
+    /// The segments that have bytes in this lap, including removed ones.
+    segments: BTreeMap<SegmentId, Claim>,
     /// Whether the lap takes no more bytes. It stays closed if the header of the next lap fails,
     /// because that header may be on disk, and a replay would then ignore this lap.
     is_closed: bool,
     /// Whether the log has reported that this lap cannot end. Every barrier tries again.
     is_stuck_reported: bool,
+}
+
+/// The file of a segment that has bytes in the current lap.
+#[derive(Clone)]
+struct Claim {
+    seed: ChecksumSeed,
+    /// The file, until it has been synced or removed.
+    unsynced: Option<Arc<SegmentFile>>,
 }
 
 impl Journal {
@@ -251,7 +259,11 @@ impl Journal {
     fn register(&self, files: &[Arc<SegmentFile>]) -> bool {
         let mut contents = self.contents.lock();
         if !contents.is_closed {
-            contents.segments.extend(files.iter().map(|file| (file.id, Some(Arc::clone(file)))));
+            let claim = |file: &Arc<SegmentFile>| Claim {
+                seed: file.seed,
+                unsynced: Some(Arc::clone(file)),
+            };
+            contents.segments.extend(files.iter().map(|file| (file.id, claim(file))));
         }
         !contents.is_closed
     }
@@ -316,7 +328,12 @@ impl Journal {
         }
         let mut files: Vec<_> = {
             let _no_removal = self.removals.write();
-            self.contents.lock().segments.values().flatten().cloned().collect()
+            self.contents
+                .lock()
+                .segments
+                .values()
+                .filter_map(|claim| claim.unsynced.clone())
+                .collect()
         };
         if planted!(JournalReusedEarly) {
             files.clear();
@@ -334,8 +351,8 @@ impl Journal {
     /// Records that a sync of `file` has covered all its journaled bytes.
     pub(super) fn mark_synced(&self, file: &Arc<SegmentFile>) {
         // Keep the segment's entry, because its journal records would still be replayed.
-        if let Some(entry) = self.contents.lock().segments.get_mut(&file.id) {
-            entry.take_if(|entry| Arc::ptr_eq(entry, file));
+        if let Some(claim) = self.contents.lock().segments.get_mut(&file.id) {
+            claim.unsynced.take_if(|unsynced| Arc::ptr_eq(unsynced, file));
         }
     }
 
@@ -353,11 +370,21 @@ impl Journal {
         self.write_settled(file.id, file.seed)
     }
 
+    /// Marks the records of a segment's present or removed file as obsolete. Call it before another
+    /// file takes the segment's name.
+    pub(super) fn release(&self, segment: SegmentId) -> io::Result<()> {
+        let claim = self.contents.lock().segments.get(&segment).cloned();
+        let Some(Claim { seed, unsynced }) = claim else { return Ok(()) };
+        // A crash may leave the present file in place.
+        unsynced.map_or(Ok(()), |file| file.write_back())?;
+        self.write_settled(segment, seed)
+    }
+
     /// Marks the records of a segment whose file has all of them durably.
     fn write_settled(&self, segment: SegmentId, seed: ChecksumSeed) -> io::Result<()> {
         let mut state = self.state.lock();
         match self.contents.lock().segments.get_mut(&segment) {
-            Some(file) => *file = None,
+            Some(claim) => claim.unsynced = None,
             // The lap has ended in the meantime.
             None => return Ok(()),
         }
@@ -411,11 +438,13 @@ impl Journal {
         usize::from(self.state.try_lock().is_none_or(|state| state.file.is_some()))
     }
 
-    /// Releases the files of the segments for which `removed` returns true. Hold the result until
+    /// Closes the files of the segments for which `removed` returns true. Hold the result until
     /// their removal is durable.
     pub(super) fn forget(&self, removed: impl Fn(SegmentId) -> bool) -> RwLockReadGuard<'_, ()> {
         let removal = self.removals.read();
-        self.contents.lock().segments.retain(|segment, _| !removed(*segment));
+        for (segment, claim) in &mut self.contents.lock().segments {
+            claim.unsynced.take_if(|_| removed(*segment));
+        }
         removal
     }
 }
