@@ -404,7 +404,7 @@ impl Node {
             crate::vote_check::check_vote(&log)?;
             let is_new = bootstraps && bootstrap(&log, &initial_members)?;
             let replica = Arc::new(Replica::load(log)?);
-            replica.differences.send_replace(Differences::load(&replica.log)?);
+            replica.differences.send_replace(Differences::load(&store, id)?);
             // Check for lost entries before openraft overwrites the recorded commit position.
             let lost_entries = LostEntries::detect(&replica.log)?;
             let doubt = Doubt::detect(&replica.log, flush)?;
@@ -584,13 +584,14 @@ impl Node {
         ids
     }
 
-    /// Makes one attempt to repair a group's log from its replicas on `peers`. The group may be
-    /// running, stopped or unable to open.
+    /// Makes one attempt to repair a group's log from its replicas on `peers`. The local one,
+    /// `own`, may be running, stopped or unable to open.
     #[doc(hidden)]
     pub fn heal<'a>(
         &'a self,
         id: GroupId,
-        peers: &'a [NodeId],
+        own: Member,
+        peers: &'a [Member],
         cut: Cut,
     ) -> BoxFuture<'a, io::Result<Verdict>> {
         async move {
@@ -600,7 +601,7 @@ impl Node {
             if cut != Cut::Never && is_stopped() {
                 guard = Some(self.inner.registry.lock_group(id).await).filter(|_| is_stopped());
             }
-            let healing = Healing::new(&self.inner.store, &self.inner.transport, id);
+            let healing = Healing::new(&self.inner.store, &self.inner.transport, id, own);
             healing.run(peers, if guard.is_some() { cut } else { Cut::Never }).await
         }
         .boxed()

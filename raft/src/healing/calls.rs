@@ -3,6 +3,7 @@
 
 use super::rules::{Report, Running};
 use crate::adapter::codec::{RpcKind, decode_reply, encode_reply};
+use crate::adapter::differences::Differences;
 use crate::adapter::log_store::blocking;
 use crate::group::handle::Group;
 use crate::group::state::GroupHealth;
@@ -40,7 +41,13 @@ pub(crate) async fn serve(
     let request = codec::decode(body)
         .map_err(|error| ProtocolViolation(format!("healing request: {error}")))?;
     Ok(match request {
-        Request::Report => frame(report(store, id, group).await),
+        Request::Report => match report(store, id, group).await {
+            // The differences follow as a payload, which version 0.6 neither sends nor reads.
+            Ok((report, differences)) => {
+                [frame(Ok(report)), vec![codec::encode(&differences).into()]].concat()
+            }
+            Err(error) => frame::<()>(Err(error)),
+        },
         Request::Entries(range) => match read_local(store, id, range).await {
             Ok(entries) => {
                 let mut reply = frame(Ok(entries.iter().map(|it| it.header).collect::<Vec<_>>()));
@@ -58,9 +65,15 @@ fn frame<T: Serialize>(result: io::Result<T>) -> Vec<Bytes> {
     vec![Bytes::copy_from_slice(&len.to_be_bytes()), head.into()]
 }
 
-async fn report(store: &Store, id: GroupId, group: Option<Group>) -> io::Result<Report> {
+async fn report(
+    store: &Store,
+    id: GroupId,
+    group: Option<Group>,
+) -> io::Result<(Report, Differences)> {
     let store = store.clone();
-    let outline = blocking(move || store.outline(id)).await?;
+    let (outline, stored) =
+        blocking(move || Ok((store.outline(id)?, Differences::load(&store, id)?))).await?;
+    let differences = group.as_ref().map_or(stored, Group::shared_differences);
     let group = group.filter(|group| group.health() == GroupHealth::Running);
     let mut skipped_to = None;
     if let Some(log) = group.as_ref().map(|group| group.log().clone()) {
@@ -79,7 +92,7 @@ async fn report(store: &Store, id: GroupId, group: Option<Group>) -> io::Result<
             has_accepted_loss: skipped_to.is_some() && skipped_to == outline.last(),
         }
     });
-    Ok(Report { outline, running })
+    Ok((Report { outline, running }, differences))
 }
 
 /// Reads the first intact entries of a range from this node's store.
@@ -104,8 +117,12 @@ pub(super) struct Peer<'a> {
 }
 
 impl Peer<'_> {
-    pub(super) async fn report(&self) -> Option<Report> {
-        self.request_report().await?.ok()
+    /// Returns the replica's report, and the differences that it knows of.
+    pub(super) async fn report(&self) -> Option<(Report, Differences)> {
+        let (report, rest) = self.decode(self.send(&Request::Report).await?)?;
+        let differences =
+            if rest.is_empty() { Differences::default() } else { codec::decode(&rest).ok()? };
+        Some((report, differences))
     }
 
     /// Returns `None` if the node does not reply.

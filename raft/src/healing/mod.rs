@@ -5,6 +5,7 @@
 //! Invariants:
 //! - A hole receives only the entry that it had, as proven by terms and indexes. Raft therefore
 //!   never notices a repair, which needs neither a leader nor a quorum.
+//! - A replica that is known to differ from the right ones is no source for those records.
 //! - No intact record is deleted, because it may be the copy that another replica needs.
 //! - Entries are reported as lost only after every other replica has confirmed that it lacks them.
 
@@ -15,6 +16,8 @@ mod rules;
 pub(crate) use calls::serve;
 pub(crate) use doubt::Doubt;
 
+use crate::Member;
+use crate::adapter::differences::Differences;
 use crate::adapter::log_store::blocking;
 use crate::offline::stored_vote;
 use crate::transport::{NodeId, Transport};
@@ -51,8 +54,13 @@ pub(crate) struct Healing<'a> {
     store: &'a Store,
     transport: &'a Transport,
     group: GroupId,
+    member: Member,
     own: Outline,
+    peers: &'a [Member],
+    /// The report of each of the peers.
     reports: Vec<(NodeId, Option<Report>)>,
+    /// The newest differences that any replica knows of.
+    differences: Differences,
     /// The replicas that may have an entry which they did not provide.
     uncertain: BTreeSet<NodeId>,
     /// The holes at the end of the log.
@@ -62,13 +70,21 @@ pub(crate) struct Healing<'a> {
 }
 
 impl<'a> Healing<'a> {
-    pub(crate) fn new(store: &'a Store, transport: &'a Transport, group: GroupId) -> Self {
+    pub(crate) fn new(
+        store: &'a Store,
+        transport: &'a Transport,
+        group: GroupId,
+        member: Member,
+    ) -> Self {
         Self {
             store,
             transport,
             group,
+            member,
             own: Outline::default(),
+            peers: &[],
             reports: Vec::new(),
+            differences: Differences::default(),
             uncertain: BTreeSet::new(),
             end: None,
             is_end_replaced: false,
@@ -76,16 +92,16 @@ impl<'a> Healing<'a> {
     }
 
     /// Heals the log from `peers`.
-    pub(crate) async fn run(mut self, peers: &[NodeId], cut: Cut) -> io::Result<Verdict> {
+    pub(crate) async fn run(mut self, peers: &'a [Member], cut: Cut) -> io::Result<Verdict> {
         let found = self.on_disk(Store::damage).await?;
         if found.is_empty() {
             return Ok(Verdict::Intact);
         }
         self.own = self.on_disk(Store::outline).await?;
         self.end = found.at_end(&self.own);
-        let peers: Vec<Peer<'_>> = peers.iter().map(|node| self.peer(*node)).collect();
-        let reports = join_all(peers.iter().map(Peer::report)).await;
-        self.reports = peers.iter().map(|peer| peer.node).zip(reports).collect();
+        self.peers = peers;
+        self.differences = self.on_disk(Differences::load).await?;
+        self.gather_reports().await;
         for holes in found.holes.chunk_by(|a, b| a.segment == b.segment) {
             self.fill_segment(holes).await?;
         }
@@ -105,6 +121,17 @@ impl<'a> Healing<'a> {
             damage = self.on_disk(Store::damage).await?;
         }
         Ok(self.verdict(&found, damage))
+    }
+
+    async fn gather_reports(&mut self) {
+        let peers: Vec<Peer<'_>> = self.peers.iter().map(|peer| self.peer(peer.node)).collect();
+        for (peer, reply) in peers.iter().zip(join_all(peers.iter().map(Peer::report)).await) {
+            let (report, differences) = reply.unzip();
+            self.reports.push((peer.node, report));
+            if let Some(newer) = differences.filter(|it| it.revision > self.differences.revision) {
+                self.differences = newer;
+            }
+        }
     }
 
     fn verdict(mut self, searched: &Damage, damage: Damage) -> Verdict {
@@ -201,7 +228,7 @@ impl<'a> Healing<'a> {
         // The local cache may still have them.
         let mut best = calls::read_local(self.store, self.group, range.clone()).await?;
         let mut uncertain = Vec::new();
-        for (node, report) in &self.reports {
+        for (source, (node, report)) in self.peers.iter().zip(&self.reports) {
             if start_of(&best) == range.start {
                 break;
             }
@@ -217,6 +244,9 @@ impl<'a> Healing<'a> {
             if !planted!(HealedFromOtherHistory) {
                 entries.retain(|it| rules::is_same_entry(&self.own, outline, it.header.position));
             }
+            entries.retain(|entry| {
+                !self.differences.forbids_copy(*source, self.member, &rules::record_offsets(entry))
+            });
             let is_misfit = |entry: &StoredEntry| {
                 self.end.as_ref().is_some_and(|end| !rules::fits_end(end, &entry.header))
             };

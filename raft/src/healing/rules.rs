@@ -15,8 +15,9 @@
 
 use crate::transport::NodeId;
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 use storage::damage::{Damage, Hole, Outline};
-use storage::{Header, Index, Position, Term};
+use storage::{Header, Index, Position, StoredEntry, Term, pack};
 
 /// The holes at which a stopped log may be cut, if the leader has purged or replaced their entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,6 +101,17 @@ pub(super) fn fits_end(end: &Hole, header: &Header) -> bool {
     } else {
         header.next_offset() <= end.offsets.end
     }
+}
+
+/// Returns the offsets of the records in an entry. A pack has records, although it takes no
+/// offsets.
+pub(super) fn record_offsets(StoredEntry { header, payload }: &StoredEntry) -> Range<u64> {
+    if !pack::is_pack(header.kind, payload) {
+        return header.base_offset.get()..header.next_offset().get();
+    }
+    // Compaction drops the first batches of a pack, so it stands for every offset before its end.
+    let last = pack::decode(payload).ok().and_then(|mut batches| batches.pop());
+    0..last.map_or(u64::MAX, |batch| batch.next_offset().cast_unsigned())
 }
 
 pub(super) fn has_purged(log: &Outline, index: Index) -> bool {

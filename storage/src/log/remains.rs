@@ -1,9 +1,11 @@
 //! The rows of a log in the state store, which remain readable if the log cannot be opened.
 
 use super::checkpoint::{checkpoint_sizes, read_checkpoint};
+use super::notes::{Note, load_note};
 use super::packed::packs_key;
 use crate::state::group_key;
 use crate::{GroupId, Index, Marker, Position, State, Table, codec};
+use serde::de::DeserializeOwned;
 use std::io;
 
 /// The rows of one log.
@@ -33,6 +35,11 @@ impl<'a> Remains<'a> {
     pub fn purged(self) -> io::Result<Option<Marker>> {
         let row = self.state.get(Table::Purged, &group_key(self.group))?;
         row.map(|row| codec::decode(&row)).transpose()
+    }
+
+    /// Returns a value that is stored beside the log.
+    pub fn note<T: DeserializeOwned>(self, note: Note) -> io::Result<Option<T>> {
+        load_note(self.state, self.group, note)
     }
 
     /// Returns the position of the last index of packs that was activated.

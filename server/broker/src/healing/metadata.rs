@@ -1,7 +1,7 @@
 //! Heals the metadata log while the broker starts. Nothing else can run without it.
 
 use super::advice::describe_wait;
-use raft::{Fault, Group, GroupSpec, Node, NodeId, Verdict};
+use raft::{Fault, Group, GroupSpec, Member, Node, NodeId, Verdict};
 use server_core::metadata::{Image, METADATA_GROUP, MetadataMachine, Software};
 use std::io;
 use std::sync::Arc;
@@ -63,8 +63,11 @@ pub(crate) async fn open_metadata(
 }
 
 async fn heal_until(node: &Node, peers: &[NodeId], deadline: Instant) -> io::Result<Verdict> {
+    // Incarnations matter only for records that differ, and this log has no records.
+    let own = Member::initial(node.id());
+    let peers: Vec<Member> = peers.iter().copied().map(Member::initial).collect();
     loop {
-        let verdict = node.heal(METADATA_GROUP, peers, raft::Cut::Anywhere).await?;
+        let verdict = node.heal(METADATA_GROUP, own, &peers, raft::Cut::Anywhere).await?;
         if verdict == Verdict::Intact || peers.is_empty() || Instant::now() >= deadline {
             return Ok(verdict);
         }

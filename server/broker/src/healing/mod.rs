@@ -228,8 +228,9 @@ impl Healer {
         peers
     }
 
-    /// Returns whether the controller confirms the sources that `searched` lists. A node that has just
-    /// started may have missed a move, and the nodes that the group has left report an empty log.
+    /// Returns whether the controller confirms the sources that `searched` lists. A node that has
+    /// just started may have missed a move, and the nodes that the group has left report an empty
+    /// log.
     async fn is_current(&self, searched: &Image, group: GroupId, sources: &dyn Sources) -> bool {
         let sources_in = |image: &Image| {
             let is_tiered = image.group(group).map(|(_, _, topic, _)| topic.settings.is_tiered());
@@ -240,7 +241,10 @@ impl Healer {
     }
 
     async fn copy_from(&self, group: GroupId, peers: &[NodeId], cut: Cut) -> io::Result<Verdict> {
-        self.router.node().heal(group, peers, cut).await.map(Verdict::from)
+        let image = self.router.image();
+        let own = image.member(group, self.router.id());
+        let peers: Vec<_> = peers.iter().map(|node| image.member(group, *node)).collect();
+        self.router.node().heal(group, own, &peers, cut).await.map(Verdict::from)
     }
 
     /// Fills holes from the tier. A stopped replica has not applied the commands after its hole,

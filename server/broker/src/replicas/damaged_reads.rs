@@ -95,8 +95,12 @@ impl Replicas {
         deadline: Instant,
     ) -> Option<Vec<RecordBatch>> {
         let image = self.router.image();
+        let group = self.router.node().group(target.group)?;
+        let differences = group.differences();
         for &peer in &image.placement(target.group)?.replicas {
+            // A follower refuses by itself only if it has learned that it is outvoted.
             if peer != self.router.id()
+                && !differences.forbids_read(image.member(target.group, peer), &call.offsets)
                 && !self.router.node().is_silent(peer)
                 && image.version_of(peer).is_some_and(|it| it.level >= LOSSES_LEVEL)
                 && let Ok(Ok(Fetched { batches, .. })) =

@@ -1,6 +1,7 @@
 //! Damage, and then an ordinary operation. The intervals are the default ones, because frequent
 //! scrubs and comparisons would find the damage first.
 
+mod differences;
 mod purges;
 mod restarts;
 
