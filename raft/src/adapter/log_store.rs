@@ -145,8 +145,8 @@ impl RaftLogReader<Types> for LogStore {
         let stored = if is_cached { read() } else { blocking(read).await };
         drop(permit);
         match stored {
-            // An error would stop the leader. openraft sends no entries as a heartbeat and reads
-            // again, so the follower waits only until the damage is healed.
+            // An error would stop the leader. openraft makes a request without entries instead,
+            // after which the stream ends (see `holes`).
             Err(error) if storage::Fault::of(&error) == storage::Fault::Damaged => {
                 sleep(DAMAGE_PAUSE).await;
                 Ok(Vec::new())

@@ -33,6 +33,7 @@ pub(crate) mod gap;
 pub(crate) mod handle;
 #[cfg(test)]
 mod handle_tests;
+mod holes;
 pub(crate) mod local_write;
 pub(crate) mod log_store;
 pub(crate) mod machine;

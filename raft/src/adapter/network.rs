@@ -12,6 +12,7 @@ use crate::adapter::codec::{self, RpcKind};
 use crate::adapter::config::{Types, Vote, position};
 use crate::adapter::full_followers::DISK_FULL;
 use crate::adapter::gap::may_close_gap;
+use crate::adapter::holes::until_hole;
 use crate::adapter::log_store::blocking;
 use crate::adapter::messages::{
     AppendReply, MarkerReply, TransferMessage, TransferRefusal, VoteMessage, VoteReply,
@@ -416,7 +417,9 @@ impl RaftNetworkV2<Types> for PeerClient {
         let responses = if client.sends_heartbeats {
             input.then(|request| client.append_alone(request)).boxed()
         } else {
-            pipeline::run(client, input, replica.log_end.subscribe(), counters).boxed()
+            let (requests, failure) = until_hole(input, replica.log.clone());
+            let responses = pipeline::run(client, requests, replica.log_end.subscribe(), counters);
+            responses.chain(failure).boxed()
         };
         std::future::ready(Ok(responses)).boxed()
     }

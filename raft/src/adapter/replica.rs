@@ -79,8 +79,6 @@ struct Checkpoints {
     purge_target: Option<Index>,
 }
 
-/// The size of the reads that verify entries.
-const VERIFIED_BYTES: usize = 256 << 10;
 /// How long the window of a follower counts while only other followers respond.
 const WINDOW_LIFETIME: Duration = Duration::from_secs(1);
 /// Why the locks here are never poisoned.
@@ -143,12 +141,9 @@ impl Replica {
     /// Verifies the sealed entries that are not applied yet, so that a replica does not win an
     /// election only to stop at them. Blocks on the disk.
     pub(crate) fn verify_unapplied(&self) -> io::Result<()> {
-        let mut next = self.watermark.borrow().applied.map_or(Index::ZERO, Index::next);
+        let next = self.watermark.borrow().applied.map_or(Index::ZERO, Index::next);
         let end = self.log.sealed_from(next).last().map_or(next, |last| last.next());
-        while let Some(later) = self.log.scrub(next..end, VERIFIED_BYTES)? {
-            next = later;
-        }
-        Ok(())
+        self.log.verify(next..end)
     }
 
     /// Makes the current differences durable. Blocks on the disk.

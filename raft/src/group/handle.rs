@@ -544,10 +544,13 @@ impl Group {
     }
 
     /// Returns whether a follower whose log ends at `matching` is close enough to `committed` to
-    /// count as in sync.
+    /// count as in sync. It is not if it must pass a hole, however little it lacks.
     fn is_within_lag(&self, matching: Index, committed: Index) -> bool {
         if matching >= committed {
             return true;
+        }
+        if self.inner.log.hole_from(matching.next()).is_some() {
+            return false;
         }
         let lag = committed.get() - matching.get();
         if lag > IN_SYNC_LAG_ENTRIES_MAX || self.inner.liveness.heartbeat.settled() > Some(matching)

@@ -12,6 +12,7 @@
 //! | the leader is to be removed and another voter that may lead stays | [`Step::HandOver`] to that voter |
 //! | the leader lacks records that another voter may have | [`Step::CatchUp`]: wait for that voter to lead |
 //! | the leader's disk has stalled | [`Step::CatchUp`]: wait |
+//! | an entry that a target voter lacks is damaged | [`Step::CatchUp`]: wait until it is healed, discarded or purged |
 //! | all target members are ready | [`Step::Replace`] the voters, through joint consensus if more than one changes |
 //!
 //! A voter is removed in the same step that adds its replacement. The group never has fewer voters
@@ -20,6 +21,7 @@
 
 use super::handle::Group;
 use crate::adapter::config;
+use crate::adapter::log_store::blocking;
 use crate::{Member, Role};
 use futures::future::{BoxFuture, FutureExt};
 use openraft::ChangeMembers;
@@ -168,7 +170,12 @@ impl Group {
             if !matches!(self.role(), Role::Leading { .. }) {
                 return Err("this replica is not the leader".to_owned());
             }
-            let (step, planned_from) = self.plan(target);
+            let (mut step, planned_from) = self.plan(target);
+            if let Step::Replace(voters) = &step
+                && let Some(blocked) = self.blocked_by_damage(voters).await
+            {
+                step = Step::CatchUp(vec![blocked]);
+            }
             let ids = |members: &BTreeSet<Member>| {
                 members.iter().map(|member| member.raft_id()).collect()
             };
@@ -255,6 +262,19 @@ impl Group {
             return (Step::CatchUp(vec![self.inner.member]), log_id);
         }
         (step, log_id)
+    }
+
+    /// Verifies the entries that the caught-up ones of `voters` still lack, and returns the one
+    /// that is furthest behind if any is damaged. Nothing may have read those entries yet, and a
+    /// quorum that needs that voter would never commit again.
+    async fn blocked_by_damage(&self, voters: &BTreeSet<Member>) -> Option<Member> {
+        let followers = self.replicas()?.into_iter();
+        let counted = followers.filter(|it| voters.contains(&it.member) && self.is_caught_up(it));
+        let slowest = counted.min_by_key(|follower| follower.matching)?;
+        let (log, first) = (self.log().clone(), slowest.matching?.next());
+        let end = log.state().last?.index.next();
+        let verified = blocking(move || log.verify(first..end)).await;
+        (verified.is_err() || self.log().hole_from(first).is_some()).then_some(slowest.member)
     }
 
     /// Returns the newest membership in the log and its log id.

@@ -65,6 +65,9 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+/// The size of the reads of [`Log::verify`].
+const VERIFIED_BYTES: usize = 256 << 10;
+
 /// A snapshot of a log's positions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogState {
@@ -503,6 +506,13 @@ impl Log {
     pub fn scrub(&self, range: Range<Index>, bytes_max: usize) -> io::Result<Option<Index>> {
         self.core.scrub(range, bytes_max)
     }
+    /// [Scrubs](Log::scrub) all of `range` without a pause.
+    pub fn verify(&self, mut range: Range<Index>) -> io::Result<()> {
+        while let Some(next) = self.scrub(range.clone(), VERIFIED_BYTES)? {
+            range.start = next;
+        }
+        Ok(())
+    }
     /// Returns the disk space used by the log, in bytes.
     pub fn disk_bytes(&self) -> io::Result<u64> {
         wait_for_disk(|| self.core.shared.engine.disk_bytes(self.group()))
@@ -545,6 +555,11 @@ impl Log {
     #[doc(hidden)]
     pub fn known_damage(&self) -> Damage {
         self.core.lock().damage.damage()
+    }
+
+    /// Returns the entries of the first known hole that ends after `index`, without I/O.
+    pub fn hole_from(&self, index: Index) -> Option<Range<Index>> {
+        self.core.lock().damage.hole_from(index).map(|hole| hole.entries.clone())
     }
 
     /// Returns whether all logs of the node have stopped because the state store cannot be written.

@@ -196,6 +196,9 @@ impl Cluster {
         let needed = leader_id.into_iter().chain(pending.target.iter().copied().filter(is_behind));
         let describe_loss = |node| Some(format!("broker {node}: {}", reports.loss(node, group)?));
         waits_for.extend(needed.filter_map(describe_loss));
+        let describe_damage =
+            |node| Some(format!("broker {node}: {}", reports.damage(node, group)?));
+        waits_for.extend(leader_id.and_then(describe_damage));
         // The leader has no progress for a new replica until it has added it to the group.
         let is_queued = |node: &&NodeId| {
             leader_id != Some(**node)

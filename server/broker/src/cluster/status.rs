@@ -45,7 +45,12 @@ impl Cluster {
         let node = self.router.node();
         let (requested, mut broken): (Vec<Group>, Vec<_>) = match groups {
             // Every other broker sends this request twice a second, so it must not scan all groups.
-            Some(groups) => (groups.iter().filter_map(|id| node.group(*id)).collect(), Vec::new()),
+            Some(groups) => {
+                let open: Vec<Group> = groups.iter().filter_map(|id| node.group(*id)).collect();
+                let damage = |group: &Group| Some((group.id(), group.log().corruption()?));
+                let damaged = open.iter().filter_map(damage).collect();
+                (open, damaged)
+            }
             None => (node.groups(), [node.broken(), node.damaged()].concat()),
         };
         self.healer.explain(&mut broken);
@@ -232,6 +237,12 @@ impl ClusterStatusReports {
     pub(super) fn is_replica_healthy(&self, broker: NodeId, group: GroupId) -> bool {
         !self.unresponsive.contains(&broker)
             && !self.broken.iter().any(|(node, id, _)| (*node, *id) == (broker, group))
+    }
+
+    /// Describes the damage of a replica, and its remedy.
+    pub(super) fn damage(&self, broker: NodeId, group: GroupId) -> Option<&str> {
+        let found = self.broken.iter().find(|(node, id, _)| (*node, *id) == (broker, group));
+        found.map(|(_, _, description)| description.as_str())
     }
 
     /// Describes the entries or records that a replica has lost.

@@ -2,6 +2,7 @@
 //! scrubs and comparisons would find the damage first.
 
 mod differences;
+mod moves;
 mod purges;
 mod restarts;
 
