@@ -4,7 +4,7 @@
 //! apply an entry differently. A released level never changes, so a new feature takes the next one.
 
 /// The highest feature level that this build supports.
-pub const FEATURE_LEVEL: u32 = 7;
+pub const FEATURE_LEVEL: u32 = 8;
 
 /// Transactions, pending group offsets, and reads that stop at the last stable offset.
 pub const TRANSACTIONS_LEVEL: u32 = 2;
@@ -95,3 +95,7 @@ pub const HISTORY_LEVEL: u32 = 7;
 pub const TICKETS_LEVEL: u32 = 7;
 /// The `cluster_id` parameter in the URL of a redirect.
 pub const REDIRECT_CLUSTER_LEVEL: u32 = 7;
+
+/// The topic setting `acks.one.policy`. An older version could neither restore a topic that has it,
+/// nor create any topic while it is among the defaults.
+pub const ACKS_ONE_LEVEL: u32 = 8;

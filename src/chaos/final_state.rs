@@ -37,6 +37,8 @@ pub(super) struct TopicLog {
     /// The first retained offset of each partition.
     pub(super) starts: BTreeMap<u32, u64>,
     pub(super) is_compacted: bool,
+    /// Whether Kafka's `acks=1` waits only for the leader.
+    pub(super) has_leader_acks: bool,
 }
 
 impl TopicLog {
@@ -127,7 +129,9 @@ async fn read_topic(
     let view = client.describe(topic).await?;
     let is_compacted =
         view.config.iter().any(|it| it.name == "cleanup.policy" && it.value.contains("compact"));
-    let mut log = TopicLog { is_compacted, ..TopicLog::default() };
+    let has_leader_acks =
+        view.config.iter().any(|it| it.name == "acks.one.policy" && it.value == "leader");
+    let mut log = TopicLog { is_compacted, has_leader_acks, ..TopicLog::default() };
     for partition in view.partitions.iter().map(|it| PartitionId(it.partition)) {
         let mut unread = stable_offsets(topic, partition, client).await?;
         log.starts.insert(partition.0, unread.start);

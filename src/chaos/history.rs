@@ -2,6 +2,7 @@
 //! count from the start of the program.
 
 use clap::ValueEnum;
+use client::Acks;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -162,8 +163,8 @@ pub(super) struct SentRecord {
     pub(super) retry_token: Option<u64>,
     /// The producer whose Kafka transaction contains the record.
     pub(super) transaction: Option<ProducerEpoch>,
-    /// Whether the write waits for a majority of the replicas.
-    pub(super) waits_for_quorum: bool,
+    /// The acknowledgement that the request asks for. `Leader` is `acks=1` in Kafka.
+    pub(super) acks: Acks,
     pub(super) outcome: Outcome,
 }
 
@@ -296,7 +297,7 @@ impl SentRecord {
             preview,
             retry_token: None,
             transaction: None,
-            waits_for_quorum: true,
+            acks: Acks::Quorum,
             outcome: Outcome::Unknown,
         }
     }

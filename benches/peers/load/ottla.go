@@ -79,6 +79,9 @@ func ottlaConfig(tier Tier) map[string]string {
 	if tier == MajorityFsync {
 		return map[string]string{}
 	}
+	if tier == LeaderCache {
+		return map[string]string{"flush.policy": "os", "acks.one.policy": "leader"}
+	}
 	return map[string]string{"flush.policy": "os"}
 }
 

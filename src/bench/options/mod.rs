@@ -525,6 +525,9 @@ impl Load {
     /// Returns the topic settings that this load needs.
     pub(super) fn settings(&self) -> Vec<(&'static str, String)> {
         let mut settings = vec![("flush.policy", self.flush.name().to_owned())];
+        if self.path == WritePath::Kafka && self.acks == Acks::Leader {
+            settings.push(("acks.one.policy", "leader".to_owned()));
+        }
         let broker_compresses = !matches!(self.path, WritePath::Raw | WritePath::Kafka);
         if self.compression != Compression::None && broker_compresses {
             settings.push(("compression.type", self.compression.name().to_owned()));

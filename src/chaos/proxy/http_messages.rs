@@ -6,6 +6,7 @@ use crate::chaos::history::{
     Effect, Name, Operation, OperationKind, Outcome, Position, Reader, Refusal, hash,
 };
 use bytes::Bytes;
+use client::Acks;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, StatusCode};
 use percent_encoding::percent_decode_str;
@@ -241,10 +242,14 @@ fn add_native_records(
     let target = Target { partition, ..target.clone() };
     let tokens = ["idempotency-key", "producer-id", "producer-epoch", "producer-seq"];
     let tokens = tokens.map(|name| headers.get(name));
-    let waits_for_quorum = !matches!(parameter("acks"), Some("leader" | "none" | "1" | "0"));
+    let acks = match parameter("acks") {
+        Some("leader" | "1") => Acks::Leader,
+        Some("none" | "0") => Acks::None,
+        _ => Acks::Quorum,
+    };
     write.records = http_records::decode(&target, headers, body, Encoding::Utf8)?;
     for (index, record) in write.records.iter_mut().enumerate() {
-        record.waits_for_quorum = waits_for_quorum;
+        record.acks = acks;
         if tokens.iter().any(Option::is_some) {
             record.retry_token = Some(hash((&target, tokens, index)));
         }

@@ -5,6 +5,7 @@ use crate::chaos::history::{
     Effect, Name, Operation, OperationKind, Outcome, Position, Reader, Refusal,
 };
 use bytes::Bytes;
+use client::Acks;
 use kafka_client::frame::decode_response;
 use parking_lot::Mutex;
 use protocol::kafka::{
@@ -150,7 +151,11 @@ impl Decoder {
             }
         }
         for record in &mut write.records {
-            record.waits_for_quorum = request.acks == -1;
+            record.acks = match request.acks {
+                0 => Acks::None,
+                1 => Acks::Leader,
+                _ => Acks::Quorum,
+            };
         }
         if request.acks == 0 {
             // The producer gets no response, and takes the records as stored.

@@ -1,10 +1,12 @@
 //! Extracts the attempts to write each record from the history, as the program experienced them.
 
 use super::fate::{Attempt, Status};
+use crate::chaos::final_state::TopicLog;
 use crate::chaos::history::{
     Effect, End, Endpoint, Exchange, FaultId, History, Name, Outcome, Position, ProducerEpoch,
     SentRecord, hash,
 };
+use client::Acks;
 use std::collections::{BTreeMap, HashMap};
 
 /// The requests that end the transactions of each producer, in order, and whether each commits.
@@ -81,6 +83,15 @@ impl Sent<'_> {
 
     pub(super) fn is_kafka(&self) -> bool {
         matches!(self.exchange.endpoint, Endpoint::Kafka(_))
+    }
+
+    /// Returns whether the write waits for a majority of the replicas.
+    pub(super) fn waits_for_quorum(&self, log: &TopicLog) -> bool {
+        match self.record.acks {
+            Acks::Quorum => true,
+            Acks::Leader => self.is_kafka() && !log.has_leader_acks,
+            Acks::None => false,
+        }
     }
 
     /// Returns the attempt for judging retries. A program may resend a whole request after a part

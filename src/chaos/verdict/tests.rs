@@ -7,6 +7,7 @@ use crate::chaos::history::{
     Position, Reader, Refusal, SentRecord,
 };
 use FindingKind::{Duplicates, GaveUp, Lost, NotDeduplicated, OneAddress, Skipped, Stalled};
+use client::Acks;
 use std::ops::Range;
 
 fn at(offset: u64) -> Position {
@@ -123,7 +124,15 @@ fn a_missing_record_is_blamed_on_ottla_only_if_ottla_promised_to_keep_it() {
     expect([write(b'a', 0)], "ba", &[(Lost, 1)]);
     expect([write(b'a', 0), write(b'b', 1)], "~", &[(Lost, 1)]);
     expect([write(b'a', 0).with(|it| it.outcome = Outcome::Appended(None))], "b", &[(Lost, 1)]);
-    expect([write(b'a', 0).with(|it| it.waits_for_quorum = false)], "", &[(GaveUp, 1)]);
+    for (endpoint, acks, finding) in [
+        (Endpoint::Http(1), Acks::Leader, GaveUp),
+        (Endpoint::Http(1), Acks::None, GaveUp),
+        (Endpoint::Kafka(1), Acks::Leader, Lost),
+        (Endpoint::Kafka(1), Acks::None, GaveUp),
+    ] {
+        let write = Exchange { endpoint, ..write(b'a', 0).with(|it| it.acks = acks) };
+        expect([write], "", &[(finding, 1)]);
+    }
     expect([write(b'a', 0).keyed().dropped(), write(b'b', 0).keyed()], "a", &[(GaveUp, 1)]);
     let rejected = || write(b'b', 0).with(|it| it.outcome = Outcome::Rejected);
     expect([write(b'a', 0).keyed(), rejected()], "a", &[]);

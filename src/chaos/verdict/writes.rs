@@ -120,7 +120,7 @@ impl<'a> TopicCheck<'a> {
             } else if found.is_none() && self.log.may_have_removed(sent.position()) {
                 verdict.removed += 1;
             } else {
-                let mistake = if !sent.record.waits_for_quorum {
+                let mistake = if !sent.waits_for_quorum(self.log) {
                     mistakes::WEAK_ACKS
                 } else if self.reused_tokens.contains(&sent.attempt.write) {
                     mistakes::REUSED_TOKEN
@@ -181,7 +181,7 @@ impl<'a> TopicCheck<'a> {
             ),
             Fate::GivenUp(index) => {
                 let sent = evidence(index);
-                let mistake = match (sent.record.waits_for_quorum, sent.is_kafka()) {
+                let mistake = match (sent.waits_for_quorum(self.log), sent.is_kafka()) {
                     (false, _) => mistakes::WEAK_ACKS,
                     (true, true) => mistakes::NO_KAFKA_RETRY,
                     (true, false) => mistakes::NO_HTTP_RETRY,

@@ -7,6 +7,7 @@ use crate::cli::size::pluralize;
 use client::Client;
 use copy::text::first_names;
 use protocol::api::{ClusterView, Inventory, InventoryTopic};
+use raft::Acks;
 use server::metadata::Settings;
 use storage::FlushPolicy;
 
@@ -58,6 +59,14 @@ fn check_inventory(inventory: &Inventory) -> Vec<Finding> {
         },
         "a relaxed flush.policy",
         "a power loss of most replicas loses acknowledged records: set flush.policy=always",
+    );
+    note_topics(
+        |topic| {
+            let settings = topic.config.clone().map(Settings::of);
+            settings.is_some_and(|settings| settings.acks_one() != Acks::Quorum)
+        },
+        "acks.one.policy=leader",
+        "a change of leader loses records of Kafka producers with acks=1: set acks.one.policy=quorum",
     );
     if !has_enough_brokers {
         let found = format!("the cluster has {}", pluralize(inventory.brokers, "broker"));

@@ -112,10 +112,10 @@ impl Replicas {
             settings.check_not_registry("write to")?;
         }
         if partition.is_leader() {
-            let priority = if writer == Writer::Client { Priority::Normal } else { Priority::High };
+            let priority = if writer.is_client() { Priority::Normal } else { Priority::High };
             self.check_disk_space(target, priority)?;
         }
-        let in_sync_min = settings.in_sync_min();
+        let (acks, in_sync_min) = writer.terms(acks, settings);
         if acks == Acks::Quorum && lacks_in_sync(&partition, in_sync_min) {
             Box::pin(await_in_sync(target, &partition, in_sync_min, deadline)).await?;
         }
@@ -132,7 +132,7 @@ impl Replicas {
             append_time_ms,
             permit: None,
         };
-        if writer == Writer::Client {
+        if writer.is_client() {
             super::check_batch_size(&target.name, bytes, batch_bytes_max)?;
             if self.may_be_scheduled(&topic, &batch) {
                 Box::pin(self.check_delivery_times(&target.name, &topic, batch.clone())).await?;

@@ -42,7 +42,8 @@ pub struct LocalPartition {
 pub struct LocalProduce {
     /// One record batch, not validated yet.
     pub records: Bytes,
-    /// The acknowledgement level to wait for.
+    /// The requested acknowledgement. `Leader` is Kafka's `acks=1`, which waits for what the
+    /// topic's `acks.one.policy` says.
     pub acks: Acks,
     /// The deadline for the response.
     pub deadline: Instant,
@@ -148,7 +149,7 @@ impl Replicas {
             observer => Submitter::observed_by(observer),
         };
         let mut started = self
-            .start_append(target, append, Writer::Client, submitter, enlistment, deadline)
+            .start_append(target, append, Writer::KafkaClient, submitter, enlistment, deadline)
             .await?;
         started.permit = Some(permit);
         Ok(started)

@@ -4,6 +4,7 @@ use protocol::batch::RecordBatch;
 use protocol::{PartitionId, TopicName};
 use raft::{Acks, NodeId, Offset};
 use serde::{Deserialize, Serialize};
+use server_core::metadata::Settings;
 use server_core::partition::{FetchFrom, Freshness};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -91,9 +92,51 @@ pub use server_core::partition::PartitionFetchResult as Fetched;
 /// Who appends a batch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Writer {
+    /// A client that asks for the acknowledgement that it wants.
     Client,
+    /// A Kafka client, whose `acks=1` the topic interprets.
+    KafkaClient,
     /// A queue, whose dead letter must not be refused for what its record already had.
     DeadLetters,
     /// The built-in schema registry.
     Registry,
+}
+
+impl Writer {
+    pub(super) fn is_client(self) -> bool {
+        matches!(self, Self::Client | Self::KafkaClient)
+    }
+
+    /// Returns the acknowledgement that a write waits for, and the number of in-sync replicas that
+    /// it needs beforehand. As in Kafka, `min.insync.replicas` does not apply to `acks=1`.
+    pub(super) fn terms(self, requested: Acks, settings: &Settings) -> (Acks, usize) {
+        match (requested, self) {
+            (Acks::Quorum, _) => (Acks::Quorum, settings.in_sync_min()),
+            (Acks::Leader, Self::KafkaClient) => (settings.acks_one(), 1),
+            (Acks::Leader | Acks::None, _) => (requested, 1),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_waits_for_a_quorum_unless_its_request_or_its_topic_chose_less() {
+        for (writer, requested, policy, expected) in [
+            (Writer::KafkaClient, Acks::Leader, None, (Acks::Quorum, 1)),
+            (Writer::KafkaClient, Acks::Leader, Some("quorum"), (Acks::Quorum, 1)),
+            (Writer::KafkaClient, Acks::Leader, Some("leader"), (Acks::Leader, 1)),
+            (Writer::KafkaClient, Acks::Quorum, Some("leader"), (Acks::Quorum, 3)),
+            (Writer::KafkaClient, Acks::None, None, (Acks::None, 1)),
+            (Writer::Client, Acks::Leader, None, (Acks::Leader, 1)),
+            (Writer::Client, Acks::Quorum, Some("leader"), (Acks::Quorum, 3)),
+        ] {
+            let policy = policy.map(|policy| ("acks.one.policy", policy));
+            let rows = policy.into_iter().chain([("min.insync.replicas", "3")]);
+            let settings = Settings::of(rows.map(|(k, v)| (k.to_owned(), v.to_owned())).collect());
+            assert_eq!(writer.terms(requested, &settings), expected, "{requested:?} {policy:?}");
+        }
+    }
 }

@@ -16,16 +16,17 @@ use crate::compaction::{CompactionLag, CompactionPolicy};
 use crate::error::{Error, ErrorKind};
 use crate::retention::Retention;
 use protocol::batch::Compression;
-use raft::{FlushPolicy, Roll};
+use raft::{Acks, FlushPolicy, Roll};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use table::{
-    CLEANUP_POLICY, COMPRESSION_TYPE, DELETE_RETENTION_MS, FLUSH_MESSAGES, FLUSH_MS, FLUSH_POLICY,
-    KEY_SCHEMA_VALIDATION, LEADER_RACK, LIMIT_MAX, MAX_COMPACTION_LAG_MS, MAX_MESSAGE_BYTES,
-    MESSAGE_TIMESTAMP_AFTER_MAX_MS, MESSAGE_TIMESTAMP_BEFORE_MAX_MS, MESSAGE_TIMESTAMP_TYPE,
-    MIN_CLEANABLE_DIRTY_RATIO, MIN_COMPACTION_LAG_MS, MIN_INSYNC_REPLICAS, REMOTE_STORAGE_ENABLE,
-    RETENTION_BYTES, RETENTION_MS, SEGMENT_BYTES, SEGMENT_MS, VALUE_SCHEMA_VALIDATION,
+    ACKS_ONE_POLICY, CLEANUP_POLICY, COMPRESSION_TYPE, DELETE_RETENTION_MS, FLUSH_MESSAGES,
+    FLUSH_MS, FLUSH_POLICY, KEY_SCHEMA_VALIDATION, LEADER_RACK, LIMIT_MAX, MAX_COMPACTION_LAG_MS,
+    MAX_MESSAGE_BYTES, MESSAGE_TIMESTAMP_AFTER_MAX_MS, MESSAGE_TIMESTAMP_BEFORE_MAX_MS,
+    MESSAGE_TIMESTAMP_TYPE, MIN_CLEANABLE_DIRTY_RATIO, MIN_COMPACTION_LAG_MS, MIN_INSYNC_REPLICAS,
+    REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_MS, SEGMENT_BYTES, SEGMENT_MS,
+    VALUE_SCHEMA_VALIDATION,
 };
 
 /// The settings of a topic: the explicitly set values by name, and the effective values. The values
@@ -39,6 +40,7 @@ pub struct Settings {
 /// The effective values, with defaults applied.
 #[derive(Debug, Clone, Copy)]
 struct EffectiveSettings {
+    acks_one: Acks,
     flush: FlushPolicy,
     roll: Roll,
     batch_bytes_max: usize,
@@ -221,6 +223,12 @@ impl Settings {
         Tuning { flush: self.flush(), roll: self.roll() }
     }
 
+    /// Returns what a Kafka producer with `acks=1` waits for. Several clients send that value by
+    /// default, so only the topic can choose less than a quorum.
+    pub fn acks_one(&self) -> Acks {
+        self.values.acks_one
+    }
+
     /// Returns the flush policy of the topic's logs.
     pub fn flush(&self) -> FlushPolicy {
         self.values.flush
@@ -373,6 +381,10 @@ impl EffectiveSettings {
         let policy = texts.text(CLEANUP_POLICY);
         let is_compacted_only = policy == "compact";
         Self {
+            acks_one: match texts.text(ACKS_ONE_POLICY) {
+                "leader" => Acks::Leader,
+                _ => Acks::Quorum,
+            },
             flush: match texts.text(FLUSH_POLICY) {
                 "os" => FlushPolicy::Os,
                 "interval" => FlushPolicy::Interval {

@@ -1,5 +1,6 @@
 //! Checks that topics, records and administration behave as in Kafka.
 
+mod acks;
 mod administration;
 mod assignments;
 mod compaction_lag;

@@ -5,9 +5,9 @@
 
 use super::ignored::IgnoredSetting;
 use super::table::{
-    FLUSH_MESSAGES, FLUSH_MS, KEY_SCHEMA_VALIDATION, LEADER_RACK, LIMIT_MAX, MAX_COMPACTION_LAG_MS,
-    MIN_COMPACTION_LAG_MS, REMOTE_STORAGE_ENABLE, SCHEMA_REGISTRY_BUILTIN, Setting, TIER_SETTINGS,
-    VALUE_SCHEMA_VALIDATION,
+    ACKS_ONE_POLICY, FLUSH_MESSAGES, FLUSH_MS, KEY_SCHEMA_VALIDATION, LEADER_RACK, LIMIT_MAX,
+    MAX_COMPACTION_LAG_MS, MIN_COMPACTION_LAG_MS, REMOTE_STORAGE_ENABLE, SCHEMA_REGISTRY_BUILTIN,
+    Setting, TIER_SETTINGS, VALUE_SCHEMA_VALIDATION,
 };
 use crate::error::{Error, ErrorKind};
 use std::collections::BTreeMap;
@@ -77,6 +77,7 @@ pub fn is_satisfied(name: &str, current: Option<&str>, desired: &str) -> bool {
 /// effect.
 fn is_kafka_default(name: &str, value: &str) -> bool {
     match name {
+        ACKS_ONE_POLICY => value == "quorum",
         FLUSH_MESSAGES | FLUSH_MS | MAX_COMPACTION_LAG_MS => value.parse() == Ok(LIMIT_MAX),
         KEY_SCHEMA_VALIDATION
         | VALUE_SCHEMA_VALIDATION

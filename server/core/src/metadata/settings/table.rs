@@ -4,7 +4,7 @@ use super::syntax;
 use crate::config::nearest;
 use crate::config::units::{self, Quantity};
 use crate::error::{Error, ErrorKind};
-use protocol::levels::{EXTENDED_SETTINGS_LEVEL, REGISTRY_LEVEL, TIERING_LEVEL};
+use protocol::levels::{ACKS_ONE_LEVEL, EXTENDED_SETTINGS_LEVEL, REGISTRY_LEVEL, TIERING_LEVEL};
 
 /// The definition of a topic setting.
 #[derive(Debug)]
@@ -46,6 +46,7 @@ enum AllowedSettingValues {
     Rack,
 }
 
+pub(super) const ACKS_ONE_POLICY: &str = "acks.one.policy";
 pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
 pub(super) const COMPRESSION_TYPE: &str = "compression.type";
 pub(super) const DELETE_RETENTION_MS: &str = "delete.retention.ms";
@@ -102,6 +103,14 @@ const RACK_BYTES_MAX: usize = 255;
 
 /// All topic settings, sorted by name.
 pub const TABLE: &[Setting] = &[
+    Setting {
+        name: ACKS_ONE_POLICY,
+        default: "quorum",
+        documentation: "When a Kafka producer with acks=1 gets its response: quorum (once a majority of the replicas \
+                        has the records) or leader (once the leader has them; a change of leader can then lose \
+                        acknowledged records).",
+        values: AllowedSettingValues::OneOf(&["quorum", "leader"]),
+    },
     Setting {
         name: CLEANUP_POLICY,
         default: "delete",
@@ -245,10 +254,10 @@ pub const TABLE: &[Setting] = &[
     Setting {
         name: MIN_INSYNC_REPLICAS,
         default: "1",
-        documentation: "With acks=quorum: the minimum number of in-sync replicas, including the leader; 1 or more. \
-                        With fewer, a write is rejected with 503 NOT_ENOUGH_REPLICAS and not appended. A write \
-                        is acknowledged by a majority regardless of this value. A value above the replication \
-                        factor rejects every write.",
+        documentation: "With acks=quorum, or acks=all in Kafka: the minimum number of in-sync replicas, including the \
+                        leader; 1 or more. With fewer, a write is rejected with 503 NOT_ENOUGH_REPLICAS and not \
+                        appended. A write is acknowledged by a majority regardless of this value. A value above \
+                        the replication factor rejects every such write.",
         values: AllowedSettingValues::Number { min: 1, max: INT_MAX },
     },
     Setting {
@@ -352,6 +361,7 @@ impl Setting {
             value.parse().is_ok_and(|number: u64| (min..=max).contains(&number))
         };
         let is_level_1 = match self.name {
+            ACKS_ONE_POLICY => return ACKS_ONE_LEVEL,
             KEY_SCHEMA_VALIDATION | VALUE_SCHEMA_VALIDATION | SCHEMA_REGISTRY_BUILTIN => {
                 return REGISTRY_LEVEL;
             }
@@ -500,6 +510,7 @@ mod tests {
     #[test]
     fn every_spelling_that_kafka_accepts_has_one_canonical_value() {
         for (name, value, canonical, level) in [
+            (ACKS_ONE_POLICY, " leader", "leader", 8),
             (CLEANUP_POLICY, " compact , delete ", "compact,delete", 1),
             (CLEANUP_POLICY, "compact,compact", "compact", 1),
             (CLEANUP_POLICY, " ", "", 2),

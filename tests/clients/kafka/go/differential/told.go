@@ -35,7 +35,7 @@ var onlyOne = []string{
 	"compression.gzip.level", "compression.lz4.level", "compression.zstd.level", "file.delete.delay.ms",
 	"follower.replication.throttled.replicas", "leader.replication.throttled.replicas", "index.interval.bytes",
 	"preallocate", "segment.index.bytes", "segment.jitter.ms", "unclean.leader.election.enable", "flush.policy", "leader.rack",
-	"confluent.key.schema.validation", "confluent.value.schema.validation", "schema.registry.builtin",
+	"confluent.key.schema.validation", "confluent.value.schema.validation", "schema.registry.builtin", "acks.one.policy",
 }
 
 // keys are the fields that say what an element of a list is about; lists are compared in any order.
