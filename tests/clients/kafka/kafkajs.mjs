@@ -182,8 +182,11 @@ async function commits() {
   await admin.setOffsets({ groupId: name, topic: name, partitions: [{ partition: 0, offset: '3' }] })
   assert.equal((await committed())[0].offset, '3')
   await admin.resetOffsets({ groupId: name, topic: name, earliest: false })
-  // The client sends -1 for the end of the log; stored is where that is.
-  assert.equal((await committed())[0].offset, '20')
+  // The client commits -1, which leaves the position to the next consumer.
+  assert.equal((await committed())[0].offset, '-1')
+  await admin.resetOffsets({ groupId: name, topic: name, earliest: true })
+  const [resolved] = await admin.fetchOffsets({ groupId: name, topics: [name], resolveOffsets: true })
+  assert.equal(resolved.partitions[0].offset, '0')
   assert((await admin.listGroups()).groups.some(row => row.groupId === name && row.protocolType === 'consumer'))
   assert.deepEqual(await admin.deleteGroups([name]), [{ groupId: name, errorCode: 0 }])
   await refused('GROUP_ID_NOT_FOUND', admin.deleteGroups([name]))

@@ -313,8 +313,8 @@ impl ConsumerGroups {
     }
 }
 
-/// Returns whether a committed offset belongs to the current topic, rather than to a deleted topic
-/// of the same name.
+/// Returns whether a commit is a position in the current topic, rather than a negative number or
+/// a position in a deleted topic of the same name.
 pub(super) fn is_current_offset(image: &Image, tp: &TopicPartition, stored: &Committed) -> bool {
     image.topic(&tp.topic).is_ok_and(|topic| topic.id == stored.topic_id)
 }

@@ -75,6 +75,7 @@ use raft::{GroupId, Offset, Term};
 use receipts::Receipts;
 use server_core::config::LiveConfig;
 use server_core::coordinator::limits::{REBALANCE_TIMEOUT_MS, SESSION_TIMEOUT_MS};
+use server_core::coordinator::offsets::unset_id;
 use server_core::coordinator::{
     Committed, Committer, Delivery, GroupName, MemberAssignment, MemberId, MemberSpec,
     OffsetCommit, Received, Subscription, name,
@@ -414,7 +415,7 @@ impl ConsumerGroups {
             let (topic, _) = image.partition(&at.topic, at.partition)?;
             rows.push(OffsetCommit {
                 partition: at,
-                topic_id: topic.id,
+                topic_id: if offset.cast_signed() < 0 { unset_id(topic.id) } else { topic.id },
                 offset: Offset::new(offset),
                 leader_epoch: leader_epoch.map(Term::new),
                 metadata,

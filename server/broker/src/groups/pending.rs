@@ -1,9 +1,8 @@
 //! Offsets in transactions. A group's coordinator takes part in a transaction like a partition,
 //! behind a [gate](server_core::transaction) of its own.
 
-use super::calls::GetOffsetsWithStability;
+use super::calls::{GetCommitted, GetOffsetsWithStability};
 use super::coordinator::{Coordinator, CoordinatorContext, now_ms};
-use super::describe::is_current_offset;
 use super::{CommitOffsets, ConsumerGroups, NewOffset, committed_offset};
 use crate::replicas::READ_TIMEOUT;
 use crate::routing::{NotServed, Target};
@@ -36,23 +35,28 @@ pub(crate) struct TransactionOffsets {
 }
 
 impl ConsumerGroups {
-    /// Returns a group's committed offsets without waiting for transactions. Each comes with
-    /// whether an open transaction has committed another offset for its partition.
+    /// Returns a group's commits for Kafka clients, without waiting for transactions. Each comes
+    /// with whether an open transaction has committed another offset for its partition. Negative
+    /// offsets are included, in the form of [`NewOffset::offset`].
     #[boxed]
     pub async fn offsets_with_stability(
         &self,
         group: &GroupName,
         partitions: Option<Vec<TopicPartition>>,
     ) -> Result<Vec<(CommittedOffset, bool)>, Error> {
-        if !self.router.image().has_level(TRANSACTIONS_LEVEL) {
-            let rows = self.committed_offsets(group, partitions).await?;
-            return Ok(rows.into_iter().map(|row| (row, false)).collect());
-        }
-        let request = GetOffsetsWithStability { group: group.clone(), partitions };
-        let rows = self.call_coordinator(group, request, Instant::now() + READ_TIMEOUT).await?;
+        let deadline = Instant::now() + READ_TIMEOUT;
+        let rows = if self.router.image().has_level(TRANSACTIONS_LEVEL) {
+            let request = GetOffsetsWithStability { group: group.clone(), partitions };
+            self.call_coordinator(group, request, deadline).await?
+        } else {
+            let request = GetCommitted { group: group.clone(), partitions };
+            let rows = self.call_coordinator(group, request, deadline).await?;
+            rows.into_iter().map(|(tp, stored)| (tp, stored, false)).collect()
+        };
         let image = self.router.image();
         let rows = rows.into_iter().map(|(tp, stored, is_pending)| {
-            let stored = stored.filter(|stored| is_current_offset(&image, &tp, stored));
+            let stored = stored
+                .filter(|stored| image.topic(&tp.topic).is_ok_and(|it| stored.is_about(it.id)));
             (committed_offset(&tp, stored.as_ref()), is_pending)
         });
         Ok(rows.collect())

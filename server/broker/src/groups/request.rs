@@ -132,7 +132,8 @@ pub struct Heartbeat {
 pub struct NewOffset {
     /// The partition that the offset belongs to.
     pub at: TopicPartition,
-    /// The next offset to read.
+    /// The next offset to read. It has the bits of Kafka's signed offset, so a value above
+    /// `i64::MAX` leaves the partition without one.
     pub offset: u64,
     /// Client-defined metadata of at most 4,096 bytes.
     pub metadata: String,

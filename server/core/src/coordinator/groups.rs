@@ -156,7 +156,7 @@ impl Groups {
                 let is_known = topics
                     .shapes
                     .get(&partition.topic)
-                    .is_some_and(|shape| shape.id == stored.topic_id);
+                    .is_some_and(|shape| stored.is_about(shape.id));
                 if !is_known && stored.metadata_revision <= topics.revision {
                     let group = group.clone();
                     let partition = partition.clone();

@@ -239,6 +239,16 @@ mod offsets_of_a_topic {
     }
 
     #[test]
+    fn that_are_unset_are_kept_only_as_long_as_the_topic() {
+        let mut groups = with_one_offset();
+        let topic_id = offsets::unset_id(TOPIC_ID);
+        let unset = OffsetCommit { topic_id, ..offset_commit(tp("t", 0), u64::MAX) };
+        groups.apply(explicit("g", vec![unset])).unwrap();
+        assert_eq!(groups.orphans(&with_id(9, TOPIC_ID)), []);
+        assert_eq!(groups.orphans(&with_id(9, Uuid::from_u128(5))).len(), 1);
+    }
+
+    #[test]
     fn that_is_not_yet_in_local_metadata_are_kept() {
         assert_eq!(with_one_offset().orphans(&topics(0, &[])), []);
     }

@@ -22,6 +22,10 @@
 //! | explicit | any | stored, so a client can rewind |
 //! | forward | greater than the new offset | ignored |
 //! | forward | less than or equal to the new offset | stored |
+//!
+//! Kafka clients commit a negative number to say that a partition has no offset. Its row is bound
+//! to the topic's [`unset_id`]. Like a row of an earlier topic, it is then no position for any
+//! reader, and any commit replaces it. Only `OffsetFetch` returns the number.
 
 use super::apply_limits::{OFFSETS_BYTES_MAX, ROW_BYTES_MAX};
 use super::limits::{COMMIT_BYTES_MAX, METADATA_BYTES_MAX};
@@ -111,6 +115,19 @@ pub struct Offsets {
     /// The state machine stores them next to the groups.
     #[serde(skip)]
     pub(super) resets: Resets,
+}
+
+/// Returns the id that binds a negative offset to a topic. No topic has it, because the complement
+/// of a random UUID has another version.
+pub fn unset_id(topic_id: Uuid) -> Uuid {
+    Uuid::from_u128(!topic_id.as_u128())
+}
+
+impl Committed {
+    /// Returns whether this offset or negative number was committed for the topic with this id.
+    pub fn is_about(&self, topic_id: Uuid) -> bool {
+        self.topic_id == topic_id || self.topic_id == unset_id(topic_id)
+    }
 }
 
 /// Checks the size limits of a commit before it is proposed.

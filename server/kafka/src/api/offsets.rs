@@ -17,9 +17,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The `ListOffsets` timestamp that selects the log end.
-pub(crate) const LATEST: i64 = -1;
+const LATEST: i64 = -1;
 /// The `ListOffsets` timestamp that selects the log start offset.
-pub(crate) const EARLIEST: i64 = -2;
+const EARLIEST: i64 = -2;
 /// The `ListOffsets` timestamp that selects the record with the largest timestamp (KIP-734).
 const MAX_TIMESTAMP: i64 = -3;
 /// The `ListOffsets` timestamp that selects the first offset on local disk (KIP-405).

@@ -6,6 +6,7 @@ mod assignments;
 mod compaction_lag;
 mod in_sync;
 mod large_records;
+mod negative_offsets;
 mod records;
 mod requests;
 mod settings;

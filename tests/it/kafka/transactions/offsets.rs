@@ -49,6 +49,23 @@ async fn offsets_are_pending_until_their_transaction_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_negative_offset_replaces_the_offset_only_if_its_transaction_commits() {
+    let (cluster, nodes) = start_with_topics(&["t"], |_| {}).await;
+    let mut producer = TransactionalProducer::start(&nodes, "id", V2).await;
+    for negative in [-1, -2, -1001] {
+        producer.write_offset("g", 3).await;
+        producer.commit().await;
+        producer.write_offset("g", negative).await;
+        producer.abort().await;
+        assert_eq!(producer.session.stable_group_offset("g").await, 3);
+        producer.write_offset("g", negative).await;
+        producer.commit().await;
+        assert_eq!(producer.session.stable_group_offset("g").await, negative);
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_member_is_checked_only_if_the_request_names_one() {
     let (cluster, nodes) = start_with_topics(&["t"], |_| {}).await;
     let mut producer = TransactionalProducer::start(&nodes, "id", V2).await;

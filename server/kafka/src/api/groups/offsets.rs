@@ -1,14 +1,13 @@
 //! `OffsetCommit`, `OffsetFetch` and `OffsetDelete`. Committed offsets are shared with the HTTP
 //! API.
 
-use crate::api::offsets::{EARLIEST, LATEST};
 use crate::errors;
 use crate::lookup;
 use crate::state::Client;
 use protocol::api::CommittedOffset;
 use protocol::kafka::{ErrorCode, offset_commit, offset_delete, offset_fetch};
 use protocol::{PartitionId, TopicName, TopicPartition};
-use server_broker::{ClassicSession, CurrentGroup, FIRST_EPOCH, FetchFrom, NewOffset};
+use server_broker::{ClassicSession, CurrentGroup, FIRST_EPOCH, NewOffset};
 use server_core::coordinator::GroupName;
 use server_core::coordinator::limits::METADATA_BYTES_MAX;
 use server_core::error::ErrorKind;
@@ -40,7 +39,7 @@ pub(crate) async fn commit(
         for entry in topic.partitions {
             let partition_index = entry.partition_index;
             let validated = match &resolved {
-                Ok(resolved) => validate_offset(client, &resolved.name, entry).await,
+                Ok(resolved) => validate_offset(client, &resolved.name, entry),
                 Err(error) => Err(*error),
             };
             let error_code = validated.as_ref().err().map_or(0, |error| error.0);
@@ -96,8 +95,9 @@ pub(crate) async fn commit(
     offset_commit::Response { topics, ..Default::default() }
 }
 
-/// Checks one offset of a commit and converts it.
-pub(crate) async fn validate_offset(
+/// Checks one offset of a commit and converts it. As in Kafka, a negative one is stored as it is,
+/// and leaves the choice of the position to the consumer.
+pub(crate) fn validate_offset(
     client: &Client,
     topic: &TopicName,
     entry: offset_commit::RequestPartition,
@@ -109,19 +109,9 @@ pub(crate) async fn validate_offset(
     if metadata.len() > METADATA_BYTES_MAX {
         return Err(ErrorCode::OFFSET_METADATA_TOO_LARGE);
     }
-    let topic_partition = TopicPartition::new(topic.clone(), partition);
-    let offset = match entry.committed_offset {
-        // kafkajs commits the `ListOffsets` sentinels for the log end and log start. Resolve them
-        // to the current offsets.
-        LATEST => client.broker().groups().find_offset(&topic_partition, FetchFrom::Latest).await,
-        EARLIEST => {
-            client.broker().groups().find_offset(&topic_partition, FetchFrom::Earliest).await
-        }
-        offset => Ok(u64::try_from(offset).map_err(|_negative| ErrorCode::OFFSET_OUT_OF_RANGE)?),
-    };
     Ok(NewOffset {
-        at: topic_partition,
-        offset: offset.map_err(|error| errors::of_coordinator(&error))?,
+        at: TopicPartition::new(topic.clone(), partition),
+        offset: entry.committed_offset.cast_unsigned(),
         metadata,
         leader_epoch: u64::try_from(entry.committed_leader_epoch).ok(),
     })
@@ -294,7 +284,7 @@ fn partition_result(
     let offset = committed.as_ref().and_then(|committed| committed.offset);
     offset_fetch::ResponsePartitions {
         partition_index: number,
-        committed_offset: offset.map_or(-1, lookup::offset),
+        committed_offset: offset.map_or(-1, u64::cast_signed),
         committed_leader_epoch: committed
             .as_ref()
             .and_then(|committed| committed.leader_epoch)

@@ -22,7 +22,7 @@ pub(crate) async fn commit(client: &Client, version: i16, mut request: Request) 
     let authorized = authorize_producer(client, &request.transactional_id)
         .and_then(|id| Ok((id, client.authorize_group(&request.group_id, Operation::Read)?)));
     let denial = authorized.as_ref().err().copied();
-    let (mut topics, offsets) = validate(client, std::mem::take(&mut request.topics), denial).await;
+    let (mut topics, offsets) = validate(client, std::mem::take(&mut request.topics), denial);
     let code = match &authorized {
         Ok((id, group)) if !offsets.is_empty() => {
             store(client, version, id, group, &request, offsets).await
@@ -40,7 +40,7 @@ pub(crate) async fn commit(client: &Client, version: i16, mut request: Request) 
 
 /// Returns the result of validating each partition, and the valid offsets. With a `denial`, all
 /// partitions fail.
-async fn validate(
+fn validate(
     client: &Client,
     requested: Vec<Topic>,
     denial: Option<ErrorCode>,
@@ -63,7 +63,7 @@ async fn validate(
                 committed_metadata: entry.committed_metadata,
             };
             let validated = match &resolved {
-                Ok(resolved) => validate_offset(client, &resolved.name, entry).await,
+                Ok(resolved) => validate_offset(client, &resolved.name, entry),
                 Err(error) => Err(*error),
             };
             let error_code = validated.as_ref().err().map_or(0, |error| error.0);

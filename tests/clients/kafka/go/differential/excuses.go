@@ -127,8 +127,6 @@ var meant = []Excuse{
 	{"*/listed: Groups[0]", "there", "nothing", "a group has a name"},
 	{"offsets/of an unknown group with a *: *.ErrorCode", "GROUP_ID_NOT_FOUND", "UNKNOWN_MEMBER_ID",
 		"a consumer joins again after this one"},
-	{"offsets/below 0*: *.ErrorCode", "no error", "OFFSET_OUT_OF_RANGE", "no record has such an offset"},
-	{"offsets/*: *.Offset", "-5", "1000", "no record has such an offset"},
 
 	{"consumer_groups/*: MemberID", "null", "*", "with an error nobody reads it"},
 	{"consumer_groups/living: Assignment", "null", "nothing",
