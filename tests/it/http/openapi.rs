@@ -1,7 +1,8 @@
 //! Checks that the OpenAPI description covers exactly the routes that exist, and everything that
 //! they return.
 
-use crate::harness::embedded::{Cluster, stable_leaders};
+use crate::harness::embedded::{Cluster, stable_leaders, start_one_node};
+use crate::harness::http::send;
 use protocol::ErrorKind;
 use regex_lite::Regex;
 use serde_json::{Value, json};
@@ -107,6 +108,41 @@ fn each_operation_documents_every_status_in_the_error_table() {
             assert!(has_delay || !kind.row().retriable, "{method} {path}: {status}");
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_write_evaluates_a_precondition_or_refuses_it() {
+    let (cluster, client) = start_one_node("0", 1).await;
+    let parameter = Regex::new(r"\{[^}]*\}").unwrap();
+    let mut evaluated = 0;
+    for (method, path, operation) in operations(&openapi()) {
+        let is_poll = path.contains("{group}") && path.ends_with("/records");
+        if matches!(method.as_str(), "get" | "head") && !is_poll {
+            continue;
+        }
+        let line =
+            format!("{} {}?partition=0", method.to_uppercase(), parameter.replace_all(&path, "0"));
+        for (name, value) in [
+            ("If-Match", "\"999\""),
+            ("If-None-Match", "*"),
+            ("If-Unmodified-Since", "Thu, 01 Jan 1970 00:00:00 GMT"),
+        ] {
+            let request = client.line(&line, &json!({"records": [{"value": "v"}]}));
+            let (status, body) = send(request.header(name, value)).await;
+            let mut parameters = operation["parameters"].as_array().into_iter().flatten();
+            if parameters.any(|it| it["name"] == name) {
+                assert_eq!(status, 412, "{line} with {name}: {body}");
+                evaluated += 1;
+            } else {
+                // Many of these requests are invalid anyway, so the status alone proves nothing.
+                let names_header = body.to_string().contains(&name.to_lowercase());
+                assert!(status == 400 && names_header, "{line} with {name}: {status} {body}");
+            }
+        }
+    }
+    assert_eq!(evaluated, 2);
+    assert_eq!(client.json("/v1/topics/0").await["partitions"][0]["high_watermark"], 0);
+    cluster.stop().await;
 }
 
 #[test]

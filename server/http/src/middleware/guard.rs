@@ -7,6 +7,7 @@ use super::body_drain::BodyReadTracker;
 use super::cluster_id::NamedCluster;
 use super::event_source::EventSource;
 use super::measure::RequestMeasurement;
+use super::preconditions;
 use crate::auth;
 use crate::connection::attributes::ConnectionInfo;
 use crate::console;
@@ -134,6 +135,9 @@ async fn handle_request(
 }
 
 async fn run_handler(context: &ErrorRenderContext, request: Request, next: Next) -> Response {
+    if let Err(error) = preconditions::check(&request) {
+        return error.into_response();
+    }
     AssertUnwindSafe(next.run(request)).catch_unwind().await.unwrap_or_else(|panic| {
         let reason = panic
             .downcast_ref::<&str>()

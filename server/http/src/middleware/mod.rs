@@ -1,4 +1,5 @@
-//! The processing around every request: admission, quotas, timing and error responses.
+//! The processing around every request: admission, preconditions, quotas, timing and error
+//! responses.
 
 pub(super) mod admission;
 pub(super) mod body_drain;
@@ -6,4 +7,5 @@ mod cluster_id;
 pub(super) mod event_source;
 pub(super) mod guard;
 pub(super) mod measure;
+mod preconditions;
 pub(super) mod quota_body;

@@ -104,6 +104,7 @@ pub(crate) struct ProduceParams {
     post, path = "/v1/topics/{topic}/records", tag = "records",
     params(
         TopicPath,
+        ("If-Match" = Option<String>, Header, description = "With `partition`: the last record's offset, quoted"),
         ("Idempotency-Key" = Option<String>, Header, description = "Identifies the request for deduplication; 1 to 256 bytes"),
         ProduceParams
     ),
