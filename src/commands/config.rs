@@ -126,7 +126,9 @@ async fn explain_setting(name: &str, client: &Client) -> Result<Explanation, Fai
             is_default: None,
             default: Some(setting.default.to_owned()),
             bounds: Vec::new(),
-            change: format!("per topic, at any time: ottla topic alter TOPIC --set {name}=…"),
+            change: format!(
+                "per topic, at any time: ottla topic alter TOPIC --set {name}=…; new-topic-settings replaces the default"
+            ),
         });
     }
     let Some(ExplainedSetting { name, documentation, default, bounds, is_live }) = explain(name)

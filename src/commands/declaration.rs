@@ -9,6 +9,7 @@
 //! validated before the first one is made.
 
 mod acls;
+mod defaults;
 mod file;
 mod queues;
 mod validate;
@@ -21,19 +22,17 @@ use crate::cli::output::{Format, Output};
 use crate::cli::size::pluralize;
 use clap::Args;
 use client::{AccessRule, Client, Commit, NewTopic, QuotaEntry, UserUpdate};
-use copy::declaration::{Declaration, REGISTRY_TOPIC, TopicDeclaration, UserDeclaration};
+use copy::declaration::{Declaration, TopicDeclaration, UserDeclaration};
 use copy::transfer::cluster_state::format_quota_entity;
-use copy::transfer::plan::{setting_changes, setting_lines};
+use copy::transfer::plan::{built_in, setting_changes, setting_lines};
 use copy::transfer::queue_plan::QueueStep;
 use copy::transfer::source::parse_topic_name;
+use defaults::TopicDefaults;
 use protocol::TopicName;
 use serde::Serialize;
 use server::config::{LIVE, check_live, plain_value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-
-/// The broker setting with the partition count of topics that specify none.
-const DEFAULT_PARTITIONS: &str = "new-topic-partitions";
 
 /// The contents of a file, whose topics may omit their partition count and replication factor.
 type Desired = Declaration<Option<u32>>;
@@ -97,6 +96,11 @@ pub(crate) async fn export(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let mut current = Declaration::read(client, args.offsets).await?;
+    let defaults = TopicDefaults::current(&client.cluster_config().await?);
+    for topic in current.topics.values_mut() {
+        let exceptions = defaults.exceptions(&topic.config);
+        topic.config.extend(exceptions);
+    }
     for omission in Declaration::hidden(client, args.offsets).await? {
         output.warn(format!("the export omits {omission}"));
     }
@@ -124,9 +128,11 @@ pub(crate) async fn apply(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let mut desired = file::read(&args.file)?;
-    let current = Declaration::read(client, !desired.offsets.is_empty()).await?;
-    keep_unlisted_topic_settings(&current, &mut desired, args.prune);
-    default_partition_counts(&current, &mut desired, client).await?;
+    let mut current = Declaration::read(client, !desired.offsets.is_empty()).await?;
+    let cluster = client.cluster_config().await?;
+    let defaults = TopicDefaults::after(&cluster, &desired.settings, args.prune);
+    defaults.complete(&current, &mut desired, args.prune);
+    TopicDefaults::current(&cluster).reveal(&mut current, &desired);
     let differences = diff(&current, &desired, args.prune)?;
     validate::Plan { current: &current, desired: &desired, differences: &differences }
         .validate(client, args.dry_run, output)
@@ -144,7 +150,7 @@ pub(crate) async fn apply(
     }
     for difference in &differences {
         if let ApplyStep::Configure(topic, changes) = &difference.step
-            && at_risk::warn_about_settings(client, topic, changes, output).await
+            && at_risk::warn_about_settings(client, topic, &without_resets(changes), output).await
         {
             let question = format!("Change the settings of {topic}?");
             output.confirm(args.sure.yes || args.dry_run, &question).await?;
@@ -165,35 +171,13 @@ pub(crate) async fn apply(
     Ok(if is_resolved { Exit::Done } else { Exit::Conflict })
 }
 
-/// Adds the topic settings that the file does not mention. A reset of retention or compaction would
-/// delete records. Even `prune` keeps those of the registry, whose schemas would expire.
-fn keep_unlisted_topic_settings(current: &Declaration, desired: &mut Desired, prune: bool) {
-    let topics = desired.topics.iter_mut().filter(|(name, _)| !prune || *name == REGISTRY_TOPIC);
-    for (name, topic) in topics {
-        for (setting, value) in current.topics.get(name).into_iter().flat_map(|it| &it.config) {
-            topic.config.entry(setting.clone()).or_insert_with(|| value.clone());
-        }
-    }
-}
-
-/// Sets the omitted partition counts of new topics, because offsets are validated against them. An
-/// omitted replication factor is left to the controller, which also counts unregistered brokers.
-async fn default_partition_counts(
-    current: &Declaration,
-    desired: &mut Desired,
-    client: &Client,
-) -> Result<(), Failure> {
-    let settings = client.cluster_config().await?;
-    let in_cluster = settings.iter().find(|it| it.name == DEFAULT_PARTITIONS).map(|it| &it.value);
-    let default = desired.settings.get(DEFAULT_PARTITIONS).or(in_cluster);
-    // Validation reports an invalid setting.
-    let default = default.and_then(|text| text.parse().ok());
-    for (name, topic) in &mut desired.topics {
-        if topic.partitions.is_none() && !current.topics.contains_key(name) {
-            topic.partitions = if name == REGISTRY_TOPIC { Some(1) } else { default };
-        }
-    }
-    Ok(())
+/// Replaces the resets of a step with their results. Until the file's defaults are applied, the
+/// cluster would judge a reset by its present ones.
+fn without_resets(changes: &BTreeMap<String, Option<String>>) -> BTreeMap<String, Option<String>> {
+    let result = |(name, value): (&String, &Option<String>)| {
+        (name.clone(), value.as_deref().or(built_in(name)).map(str::to_owned))
+    };
+    changes.iter().map(result).collect()
 }
 
 /// Returns the confirmation prompt for lowering replication factors, or `None` if no topic loses
@@ -279,10 +263,11 @@ async fn apply_step(step: &ApplyStep, client: &Client) -> Result<(), Failure> {
 fn diff(current: &Declaration, desired: &Desired, prune: bool) -> Result<Vec<Difference>, Failure> {
     let mut differences = Vec::new();
     let mut add = |change: String, step: ApplyStep| differences.push(Difference { change, step });
+    // The defaults of topics must be in place before a topic takes them.
+    diff_settings(&current.settings, &desired.settings, prune, &mut add);
     for (name, topic) in &desired.topics {
         diff_topic(&parse_topic_name(name)?, current.topics.get(name), topic, &mut add);
     }
-    diff_settings(&current.settings, &desired.settings, prune, &mut add);
     for (name, user) in &desired.users {
         match current.users.get(name) {
             Some(existing) if existing == user => {}
@@ -365,6 +350,12 @@ fn is_same_value(name: &str, current: &str, desired: &str) -> bool {
         return plain_value(name, current) == plain_value(name, desired);
     }
     let parse = |value| check_live(name, Some(value)).ok();
+    if name == defaults::SETTINGS
+        && let Some((current, desired)) = parse(current).zip(parse(desired))
+    {
+        return setting_changes(&current.new_topic_settings.0, &desired.new_topic_settings.0)
+            .is_empty();
+    }
     current == desired || parse(current).is_some_and(|current| Some(current) == parse(desired))
 }
 

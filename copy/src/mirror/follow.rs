@@ -20,7 +20,7 @@ use crate::transfer::cluster_state::ClusterWideState;
 use crate::transfer::log::{ClusterLog, Log};
 use crate::transfer::offsets::{self, Offsets};
 use crate::transfer::partition::PartitionCopy;
-use crate::transfer::plan::{TopicPlan, is_promoted, setting_changes};
+use crate::transfer::plan::{TopicPlan, copy_changes, is_promoted};
 use crate::transfer::remote::{RemoteCluster, is_deleted};
 use client::Backoff;
 use futures::stream::FuturesUnordered;
@@ -293,7 +293,7 @@ async fn copy_until_changed(
                 || topic
                     .config
                     .iter()
-                    .any(|config| !setting_changes(config, &plan.shape.config).is_empty())
+                    .any(|config| !copy_changes(config, &plan.shape.config).is_empty())
         })
     };
     let mut observed = observed.clone();

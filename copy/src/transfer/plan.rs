@@ -14,7 +14,7 @@ use planted::planted;
 use protocol::api::{
     CopyKind, CopyShape, CopyState, EpochStart, InventoryTopic, PartitionEnds, TransactionSpans,
 };
-use server_core::metadata::settings::{self, is_satisfied};
+use server_core::metadata::settings::{self, Setting, is_satisfied};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
@@ -107,7 +107,7 @@ impl Planner<'_> {
             // When restoring into the original topic, keep any settings that were changed after the
             // backup.
             if existing.id != plan.source.id {
-                plan.settings = setting_changes(current, &plan.shape.config);
+                plan.settings = copy_changes(current, &plan.shape.config);
             }
             if planted!(CopyAltersRefused) {
                 self.target.client().alter(&name, &plan.settings).await?;
@@ -390,7 +390,25 @@ pub fn setting_changes(
     updates.chain(reset.map(|key| (key.clone(), None))).collect()
 }
 
-/// Describes each change of a topic's settings.
+/// Returns the changes that give a copy its source's settings. The copy may keep a built-in value
+/// that the source leaves unset, because that overrides the target's default.
+pub(crate) fn copy_changes(
+    copy: &BTreeMap<String, String>,
+    source: &BTreeMap<String, String>,
+) -> SettingChanges {
+    let mut changes = setting_changes(copy, source);
+    changes.retain(|name, value| {
+        value.is_some() || copy.get(name).map(String::as_str) != built_in(name)
+    });
+    changes
+}
+
+/// Returns the value of a topic setting that is not set.
+pub fn built_in(name: &str) -> Option<&'static str> {
+    Setting::named(name).ok().map(|setting| setting.default)
+}
+
+/// Describes each change of a topic's settings. A reset must lead to the built-in value.
 pub fn setting_lines(
     name: &TopicName,
     current: &BTreeMap<String, String>,
@@ -398,7 +416,8 @@ pub fn setting_lines(
 ) -> Vec<String> {
     let line = |(key, value): (&String, &Option<String>)| {
         let old_value = current.get(key).map_or("default", String::as_str);
-        let new_value = value.as_deref().unwrap_or("default");
+        let reset = || format!("default ({})", built_in(key).unwrap_or_default());
+        let new_value = value.clone().unwrap_or_else(reset);
         format!("~ topic {name}: {key} from {old_value} to {new_value}")
     };
     changes.iter().map(line).collect()

@@ -2,7 +2,7 @@
 //! claims with heartbeats.
 
 use super::log::{Log, RemoteLog};
-use super::plan::{TopicPlan, setting_changes};
+use super::plan::{TopicPlan, built_in, copy_changes};
 use super::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
 use crate::error::{Error, ErrorKind};
 use client::{Call, NewTopic, TopicName};
@@ -171,12 +171,21 @@ impl<'a> Session<'a> {
                 let overridden =
                     client.describe(name).await?.config.into_iter().filter(|it| !it.is_default);
                 let current = overridden.map(|setting| (setting.name, setting.value)).collect();
-                settings = setting_changes(&current, &plan.shape.config);
+                settings = copy_changes(&current, &plan.shape.config);
                 id
             }
         };
         if let Some((_, current_count)) = plan.existing {
             self.check_unchanged(plan, id, current_count).await?;
+        }
+        // Without a claim, a reset would select the target's default.
+        if self.id.is_none() && settings.values().any(Option::is_none) {
+            for setting in self.target.retry(|| client.describe(name)).await?.config {
+                let unset = built_in(&setting.name).filter(|value| *value != setting.default);
+                if let Some((value, unset)) = settings.get_mut(&setting.name).zip(unset) {
+                    value.get_or_insert_with(|| unset.to_owned());
+                }
+            }
         }
         if !settings.is_empty() {
             self.target.retry(|| client.alter(name, &settings)).await?;

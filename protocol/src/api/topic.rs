@@ -48,9 +48,10 @@ pub struct SettingView {
     pub name: String,
     /// The effective value of the setting.
     pub value: String,
-    /// The default value, which applies when the setting is not set.
+    /// The value that a reset gives. For a topic, it comes from the cluster's `new-topic-settings`
+    /// if that has one.
     pub default: String,
-    /// Whether the default value is in effect.
+    /// Whether the setting is not set. A value that a topic took from `new-topic-settings` is set.
     pub is_default: bool,
     /// A description of the setting, including its unit and valid range.
     pub documentation: String,

@@ -30,7 +30,7 @@ pub(crate) struct AlterArgs {
         group = "changes"
     )]
     set: Vec<Setting>,
-    /// Reset a topic setting to its default; repeatable
+    /// Reset a topic setting to the value that a new topic would get; repeatable
     #[arg(long, alias = "delete-config", value_name = "NAME", group = "changes")]
     delete: Vec<String>,
     /// Change the number of replicas per partition: 1, 3 or 5

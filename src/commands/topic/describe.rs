@@ -114,7 +114,11 @@ fn settings_table(topic: &TopicView) -> String {
     }
     let mut table = Table::new(["SETTING", "VALUE", "SOURCE"]);
     for setting in &topic.config {
-        let source = if setting.is_default { "default" } else { "topic" };
+        let source = match (setting.is_default, setting.value == setting.default) {
+            (true, true) => "default",
+            (true, false) => "built-in",
+            (false, _) => "topic",
+        };
         table.row([setting.name.clone(), setting.value.clone(), source.to_owned()]);
     }
     format!("{}\n\n`ottla config explain SETTING` describes a setting.", table.render())

@@ -245,6 +245,38 @@ fn a_declaration_resets_unlisted_topic_settings_only_with_prune() {
 }
 
 #[test]
+fn a_declaration_with_defaults_for_topics_changes_nothing_the_second_time() {
+    let demo = start_node();
+    let path = demo.data.path().join("cluster.toml");
+    let apply = |file: &str, flags: &[&str]| {
+        std::fs::write(&path, file).unwrap();
+        demo.stdout_of(
+            &[&["cluster", "apply", "--prune", path.to_str().unwrap()][..], flags].concat(),
+        )
+    };
+    let config = |name: &str| demo.json(&["cluster", "export"])["topics"][name]["config"].take();
+    let topic = "[topics.a]\nconfig.segment.ms = 5000\n";
+    let file = format!(
+        "{topic}[settings]\nnew-topic-settings = 'cleanup.policy=delete, compact,retention.ms=-1'"
+    );
+    let planned = apply(&file, &["--dry-run"]);
+    assert_eq!(apply(&file, &[]), planned);
+    assert_eq!(apply(&file, &[]), "");
+    let expected =
+        json!({"cleanup.policy": "delete,compact", "retention.ms": "-1", "segment.ms": "5000"});
+    assert_eq!(config("a"), expected);
+
+    // The export says that the older topic does not have the defaults.
+    assert_eq!(config("t"), json!({"cleanup.policy": "delete", "retention.ms": "604800000"}));
+    assert_eq!(apply(&demo.stdout_of(&["cluster", "export"]), &[]), "");
+
+    let planned = apply(topic, &["--dry-run"]);
+    assert!(planned.contains("retention.ms from -1 to default (604800000)"), "{planned}");
+    assert_eq!(apply(topic, &[]), planned);
+    assert_eq!(config("a"), json!({"segment.ms": "5000"}));
+}
+
+#[test]
 fn a_declaration_uses_default_counts_only_for_new_topics() {
     let demo = start_node();
     for file in [

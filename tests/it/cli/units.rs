@@ -27,7 +27,7 @@ async fn settings_accept_units_and_are_stored_as_numbers() {
     let exported = demo.json(&words("cluster export"));
     let topic = json!({
         "flush.ms": "1500", "retention.bytes": "10000000000", "retention.ms": "604800000",
-        "segment.bytes": "1048576",
+        "segment.bytes": "1048576", "segment.ms": "604800000",
     });
     assert_eq!(exported["topics"]["t"]["config"], topic);
     let cluster = json!({

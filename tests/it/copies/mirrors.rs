@@ -175,3 +175,15 @@ async fn the_source_can_be_a_list_of_brokers_of_which_one_is_down() {
     let output = target.run_failing(&format!("mirror --from {down} --once"), 6, "the source").await;
     assert!(!output.stderr.contains("ottla demo"), "{output:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reset_in_the_source_does_not_select_the_default_of_the_target() {
+    let flags = ["--new-topic-settings", "retention.ms=2000"];
+    let (source, target) = tokio::join!(Site::start(1, &[]), Site::start(1, &flags));
+    for change in ["create t -c retention.ms=-1", "alter t --delete retention.ms"] {
+        source.run_ok(&format!("topic {change}")).await;
+        target.run_ok(&source.mirror_command("--once")).await;
+        let (original, copy) = (source.topic("t").await.unwrap(), target.topic("t").await.unwrap());
+        assert_eq!(copy.config, original.config);
+    }
+}

@@ -62,7 +62,9 @@ async fn a_copy_adapts_the_source_settings_to_the_target() {
     source.produce("t", 0, "k=1").await;
     source.commit("g", "t", 0, 1).await;
     source.run_ok(&format!("backup create {location}")).await;
-    for level in ["1", "2"] {
+    // Without claims, only an explicit value keeps the target's default away.
+    let explicit = json!({"min.insync.replicas": "1", "retention.ms": "604800000"});
+    for (level, config) in [("1", explicit), ("2", json!({"min.insync.replicas": "1"}))] {
         let flags = ["--new-topic-settings", "retention.ms=2000", "--feature-level", level];
         let target = Site::start(1, &flags).await;
         for command in [format!("backup restore {location}"), source.mirror_command("--once")] {
@@ -79,7 +81,7 @@ async fn a_copy_adapts_the_source_settings_to_the_target() {
             }
             let original = source.topic("t").await.unwrap();
             let copy = target.topic("t").await.unwrap();
-            assert_eq!(copy.config, json!({"min.insync.replicas": "1"}));
+            assert_eq!(copy.config, config);
             assert_eq!((copy.partitions, copy.groups), (original.partitions, original.groups));
             target.run_ok("topic delete t --yes").await;
         }

@@ -374,7 +374,7 @@ impl Cluster {
                 propose(Command::DeleteTopic { name: name.clone(), id: topic.id })
             }
             Change::AlterTopic { name, changes } => {
-                let changes = topic_changes(image, name, changes)?;
+                let changes = topic_changes(image, &self.planning.live.current(), name, changes)?;
                 propose(Command::AlterTopic { name: name.clone(), changes })
             }
             Change::AlterCluster(changes) => {

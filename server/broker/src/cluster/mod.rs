@@ -357,7 +357,24 @@ impl Cluster {
 
     /// Returns the settings of a topic.
     pub fn settings(&self, name: &TopicName) -> Result<Vec<SettingView>, Error> {
-        Ok(status::setting_views(&self.image().topic(name)?.settings))
+        let image = self.image();
+        Ok(self.setting_views(&image, image.topic(name)?))
+    }
+
+    fn setting_views(&self, image: &Image, topic: &Topic) -> Vec<SettingView> {
+        // A reset reports invalid defaults.
+        let defaults = topic_plans::cluster_defaults(image, &self.config(), topic);
+        status::setting_views(&topic.settings, &defaults.unwrap_or_default())
+    }
+
+    /// Returns the settings that a topic would have after `changes`.
+    pub(crate) fn settings_after(
+        &self,
+        topic: &Topic,
+        changes: &BTreeMap<String, Option<String>>,
+    ) -> Result<Settings, Error> {
+        let changes = topic_plans::stored_changes(&self.image(), &self.config(), topic, changes)?;
+        Ok(topic.settings.with(&changes))
     }
 
     /// Returns the metadata of a topic.
@@ -473,7 +490,7 @@ impl Cluster {
         self.change_and_propagate(Change::DeleteTopic(name.clone()), deadline).await.map(drop)
     }
 
-    /// Sets (`Some`) or resets (`None`) settings of a topic.
+    /// Sets (`Some`) settings of a topic, or resets (`None`) them to what a new topic would get.
     #[boxed]
     pub async fn alter_topic(
         &self,
@@ -481,7 +498,8 @@ impl Cluster {
         changes: BTreeMap<String, Option<String>>,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let changes = topic_plans::topic_changes(&self.image(), name, &changes).unwrap_or(changes);
+        let changes = topic_plans::topic_changes(&self.image(), &self.config(), name, &changes)
+            .unwrap_or(changes);
         let change = Change::AlterTopic { name: name.clone(), changes };
         self.change_and_propagate(change, deadline).await.map(drop)
     }
@@ -492,7 +510,7 @@ impl Cluster {
         name: &TopicName,
         changes: &BTreeMap<String, Option<String>>,
     ) -> Result<(), Error> {
-        topic_plans::topic_changes(&self.image(), name, changes).map(drop)
+        topic_plans::topic_changes(&self.image(), &self.config(), name, changes).map(drop)
     }
 
     /// Returns all settings that a new topic would have if it were created with `requested`.
@@ -500,8 +518,10 @@ impl Cluster {
         &self,
         requested: &BTreeMap<String, String>,
     ) -> Result<Vec<SettingView>, Error> {
-        let settings = topic_plans::with_defaults(&self.image(), &self.config(), requested)?;
-        Ok(status::setting_views(&Settings::of(settings)))
+        let (image, config) = (self.image(), self.config());
+        let settings = topic_plans::with_defaults(&image, &config, requested)?;
+        let defaults = topic_plans::topic_settings(&image, &config.new_topic_settings.0)?;
+        Ok(status::setting_views(&Settings::of(settings), &defaults))
     }
 
     /// Returns the replication factor of a new topic that specifies none.

@@ -155,7 +155,7 @@ impl Cluster {
             partitions: numbered
                 .map(|(number, placement)| reports.partition_view(number, placement))
                 .collect(),
-            config: setting_views(&topic.settings),
+            config: self.setting_views(&image, topic),
         })
     }
 }
@@ -322,12 +322,16 @@ pub(super) fn in_sync(placement: &Placement, status: &GroupStatus) -> Vec<u64> {
     placement.replicas.iter().filter(|node| reported.contains(node)).map(|node| node.0).collect()
 }
 
-/// Returns every topic setting with its effective value.
-pub(super) fn setting_views(settings: &Settings) -> Vec<SettingView> {
+/// Returns every topic setting with its effective value, and with the value that a reset gives.
+pub(super) fn setting_views(
+    settings: &Settings,
+    cluster_defaults: &BTreeMap<String, String>,
+) -> Vec<SettingView> {
+    let defaults = Settings::of(settings.defaults(cluster_defaults));
     let view = |setting: &'static Setting| SettingView {
         name: setting.name.into(),
         value: settings.value(setting).into(),
-        default: setting.default.into(),
+        default: defaults.value(setting).into(),
         is_default: settings.is_default(setting),
         documentation: setting.documentation.into(),
     };

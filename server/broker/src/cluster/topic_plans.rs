@@ -12,12 +12,11 @@ use crate::planner::Snapshot;
 use crate::planner::creation::{self, NewPartitions};
 use crate::planner::requests::REPLICATION_FACTORS;
 use protocol::TopicName;
-use protocol::api::TopicSummary;
+use protocol::api::{CopyState, TopicSummary};
 use server_core::config::{
     Config, ConfigError, TopicSettings, check_live, plain_value, share_defaults,
 };
 use server_core::error::{Error, ErrorKind};
-use server_core::metadata::settings::TIER_SETTINGS;
 use server_core::metadata::settings::{
     SCHEMA_REGISTRY_BUILTIN, canonical_changes, canonical_values,
 };
@@ -64,14 +63,43 @@ pub(super) fn topic_settings(
     canonical_values(settings, |level, feature| image.require_level(level, feature))
 }
 
-/// Validates changes of a topic's settings, and returns them as they are stored.
+/// Returns the cluster's defaults for an existing topic. There are none while a mirror or a
+/// restore has claimed it, because it must have its source's settings.
+pub(super) fn cluster_defaults(
+    image: &Image,
+    config: &Config,
+    topic: &Topic,
+) -> Result<BTreeMap<String, String>, Error> {
+    if image.origins().get(topic.id).is_some_and(|origin| origin.state == CopyState::Claimed) {
+        return Ok(BTreeMap::new());
+    }
+    topic_settings(image, &config.new_topic_settings.0)
+}
+
+/// Validates each change of a topic's settings, and returns them as they are stored.
+pub(super) fn stored_changes(
+    image: &Image,
+    config: &Config,
+    topic: &Topic,
+    changes: &Changes,
+) -> Result<Changes, Error> {
+    let changes = canonical_changes(changes, |level, feature| image.require_level(level, feature))?;
+    // Invalid defaults in this node's flags must not prevent a change that does not need them.
+    if changes.values().all(Option::is_some) {
+        return Ok(changes);
+    }
+    Ok(topic.settings.resolve_resets(changes, &cluster_defaults(image, config, topic)?))
+}
+
+/// Validates changes together with a topic's other settings, and returns them as they are stored.
 pub(super) fn topic_changes(
     image: &Image,
+    config: &Config,
     name: &TopicName,
     changes: &Changes,
 ) -> Result<Changes, Error> {
     let topic = image.topic(name)?;
-    let changes = canonical_changes(changes, |level, feature| image.require_level(level, feature))?;
+    let changes = stored_changes(image, config, topic, changes)?;
     let settings = topic.settings.with(&changes);
     check_registry(&settings, Some((name, topic.partition_count())))?;
     settings.check_consistent()?;
@@ -89,12 +117,9 @@ pub(super) fn with_defaults(
     requested: &BTreeMap<String, String>,
 ) -> Result<BTreeMap<String, String>, Error> {
     // The defaults may come from this node's flags, which no other node has validated.
-    let mut settings = topic_settings(image, &defaults.new_topic_settings.0)?;
+    let defaults = topic_settings(image, &defaults.new_topic_settings.0)?;
     let requested = topic_settings(image, requested)?;
-    // Tiering by default must not keep applications from creating their compacted topics.
-    if !Settings::of(requested.clone()).can_be_tiered() {
-        settings.retain(|name, _| !TIER_SETTINGS.contains(&name.as_str()));
-    }
+    let mut settings = Settings::of(requested.clone()).defaults(&defaults);
     settings.extend(requested);
     Settings::of(settings.clone()).check_consistent()?;
     Ok(settings)

@@ -96,8 +96,8 @@ impl Queues {
         self.submit(name, edit, request, deadline).await
     }
 
-    /// Changes a queue for a Kafka client. A queue that this creates starts with the cluster's
-    /// defaults for share groups.
+    /// Changes a queue for a Kafka client. The cluster's defaults for share groups apply to a queue
+    /// that this creates, and to the settings that it resets.
     #[doc(hidden)]
     #[boxed]
     pub async fn edit_share_group(
@@ -107,9 +107,10 @@ impl Queues {
         deadline: Instant,
     ) -> Result<Arc<Queue>, Error> {
         let image = self.router.image();
-        if !image.has_queue(name.as_str()) {
-            for (setting, value) in share_defaults::of(image.settings()) {
-                edit.settings.entry(setting).or_insert(Some(value));
+        let is_new = !image.has_queue(name.as_str());
+        for (setting, default) in share_defaults::of(image.settings()) {
+            if is_new || edit.settings.contains_key(&setting) {
+                edit.settings.entry(setting).or_default().get_or_insert(default);
             }
         }
         self.edit(name, edit, deadline).await

@@ -12,7 +12,6 @@ use protocol::api::JobsAtRisk;
 use protocol::levels::{JOB_CONTROL_LEVEL, QUEUE_EXTENSIONS_LEVEL};
 use protocol::{PartitionId, TopicName, TopicPartition};
 use server_core::error::{Error, ErrorKind};
-use server_core::metadata::settings::canonical_changes;
 use server_core::partition::FetchFrom;
 use server_core::queue::SCHEDULE_MS_MAX;
 use server_core::retention::{Extent, Removals, Retention};
@@ -97,8 +96,7 @@ impl Queues {
         self.cluster.check_caught_up()?;
         let image = self.router.image();
         let topic = image.topic(name)?;
-        let changes = canonical_changes(changes, |level, it| image.require_level(level, it))?;
-        let planned = topic.settings.with(&changes);
+        let planned = self.cluster.settings_after(topic, changes)?;
         let Retention { ms, bytes } = planned.retention();
         let current = &topic.settings;
         // Which jobs these changes remove depends on later writes and evictions.

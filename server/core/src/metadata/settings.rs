@@ -1,6 +1,7 @@
 //! Topic settings: the configured values as text, and the effective values parsed into their types.
 
 mod canonical;
+mod defaults;
 mod ignored;
 mod syntax;
 mod table;

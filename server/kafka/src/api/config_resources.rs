@@ -112,7 +112,7 @@ fn alterable_setting(setting: SettingView, source: i8) -> ResourceResult {
     let source = if setting.is_default { SOURCE_DEFAULT } else { source };
     let mut synonyms = vec![Synonym {
         name: setting.name.clone(),
-        value: Some(setting.default),
+        value: Some(if setting.is_default { setting.value.clone() } else { setting.default }),
         source: SOURCE_DEFAULT,
     }];
     if !setting.is_default {

@@ -7,6 +7,7 @@ use crate::state::Client;
 use protocol::api::SettingView;
 use protocol::kafka::ErrorCode;
 use server_broker::QueueEdit;
+use server_core::config::share_defaults;
 use server_core::metadata::Image;
 use server_core::queue::{QUEUE_SETTINGS, QueueSetting, SettingChanges};
 use server_core::security::Operation;
@@ -16,12 +17,15 @@ use tokio::time::Instant;
 /// Returns the settings of a queue, or the defaults if it does not exist.
 pub(super) fn queue_settings(image: &Image, name: &str) -> Vec<SettingView> {
     let overrides = image.queue(name).ok().map(|queue| queue.settings.overrides());
+    let defaults = share_defaults::of(image.settings());
     let view = |setting: &QueueSetting| {
         let value = overrides.and_then(|overrides| overrides.get(setting.name));
+        let default = defaults.get(setting.name).map_or(setting.default, String::as_str);
+        let unset = if overrides.is_some() { setting.default } else { default };
         SettingView {
             name: setting.name.to_owned(),
-            value: value.map_or(setting.default, String::as_str).to_owned(),
-            default: setting.default.to_owned(),
+            value: value.map_or(unset, String::as_str).to_owned(),
+            default: default.to_owned(),
             is_default: value.is_none(),
             documentation: setting.about.to_owned(),
         }

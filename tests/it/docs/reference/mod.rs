@@ -55,8 +55,8 @@ fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [Stri
 #[test]
 fn topic_settings_are_current() {
     let introduction = "# Topic settings\n\n\
-        Set them with `ottla topic create`, `ottla topic alter`, the HTTP API or a Kafka admin client. See\n\
-        [Topics and partitions](../concepts/topics.md).";
+        Set them with `ottla topic create`, `ottla topic alter`, the HTTP API or a Kafka admin client. The cluster's\n\
+        `new-topic-settings` [replace these defaults](../concepts/topics.md#topic-settings).";
     let rows =
         TABLE.iter().map(|it| [code(it.name), code(it.default), it.documentation.to_owned()]);
     let table = table(["setting", "default", "description"], rows);

@@ -4,9 +4,9 @@ use super::requests::creatable_topic;
 use crate::harness::broker::deadline;
 use crate::harness::embedded::Cluster;
 use crate::kafka::Connection;
-use protocol::kafka::{ErrorCode, incremental_alter_configs as alter};
+use protocol::kafka::{ErrorCode, alter_configs, incremental_alter_configs as alter};
 use reqwest::{Method, StatusCode};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 const TOPIC: i8 = 2;
@@ -76,6 +76,52 @@ async fn every_interface_stores_the_canonical_value() {
     http.create_topic("defaults", json!({})).await;
     let policy = kafka.setting(TOPIC, "defaults", "cleanup.policy").await;
     assert_eq!(policy.as_deref(), Some("compact,delete"));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_interface_resets_a_setting_to_the_default_of_the_cluster() {
+    const DELETE: i8 = 1;
+    const RETENTION: &str = "retention.ms";
+    let cluster = Cluster::start(1).await;
+    let mut kafka = Connection::to_node(&cluster, 0).await;
+    let http = cluster.client(0);
+    http.call("PATCH /v1/cluster/config", &json!({"new-topic-settings": "retention.ms=-1"})).await;
+    http.create_topic("t", json!({})).await;
+    let id = cluster.broker(0).cluster().metadata().cluster();
+    let v3 = format!("/v3/clusters/{id}/topics/t/configs");
+    let shorten = async || http.call("PATCH /v1/topics/t/config", &json!({RETENTION: "1d"})).await;
+    let assert_reset = async |kafka: &mut Connection, by: &str| {
+        assert_eq!(kafka.setting(TOPIC, "t", RETENTION).await.as_deref(), Some("-1"), "{by}");
+    };
+
+    let views = shorten().await["config"].take();
+    let view = views.as_array().unwrap().iter().find(|it| it["name"] == RETENTION).unwrap();
+    assert_eq!(view["default"], "-1");
+    assert_eq!(alter_config(&mut kafka, RETENTION, DELETE, "").await, ErrorCode::NONE);
+    assert_reset(&mut kafka, "IncrementalAlterConfigs").await;
+
+    let other =
+        alter_configs::AlterableConfig { name: "segment.ms".into(), value: Some("5000".into()) };
+    let resource = alter_configs::Resource {
+        resource_type: TOPIC,
+        resource_name: "t".into(),
+        configs: vec![other],
+    };
+    let request = alter_configs::Request { resources: vec![resource], validate_only: false };
+    assert_eq!(kafka.call(2, &request).await.responses[0].error_code, 0);
+    assert_reset(&mut kafka, "AlterConfigs").await;
+
+    for (line, body) in [
+        ("PATCH /v1/topics/t/config".to_owned(), json!({RETENTION: null})),
+        ("PATCH /v1/topics/t".to_owned(), json!({"config": {RETENTION: null}})),
+        (format!("DELETE {v3}/{RETENTION}"), Value::Null),
+        (format!("POST {v3}:alter"), json!({"data": [{"name": RETENTION, "operation": "DELETE"}]})),
+    ] {
+        shorten().await;
+        http.call(&line, &body).await;
+        assert_reset(&mut kafka, &line).await;
+    }
     cluster.stop().await;
 }
 

@@ -107,6 +107,16 @@ async fn a_new_share_group_gets_the_defaults_of_the_cluster() {
     assert_eq!(member.offsets().await, [(0, 1)]);
     assert_eq!(client.json("/v1/queues/new").await["config"]["lock_ms"], 60_000);
     assert_eq!(client.json("/v1/queues/q").await["config"]["lock_ms"], 30_000);
+
+    // This request resets the settings that it omits.
+    let resource = api::alter_configs::Resource {
+        resource_type: 32,
+        resource_name: "new".into(),
+        configs: Vec::new(),
+    };
+    let request = api::alter_configs::Request { resources: vec![resource], validate_only: false };
+    assert_eq!(member.connection.call(2, &request).await.responses[0].error_code, 0);
+    assert_eq!(client.json("/v1/queues/new").await["config"]["lock_ms"], 60_000);
     cluster.stop().await;
 }
 
