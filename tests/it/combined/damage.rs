@@ -7,6 +7,7 @@ use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
 use serde_json::json;
+use std::collections::btree_map::Entry;
 use storage::disk::{Disk, RealDisk};
 
 impl World {
@@ -48,7 +49,51 @@ impl World {
         }
         self.call("PATCH cluster/config", json!({ "scrub-every-ms": null })).await;
         self.await_restart().await;
+        self.restore_earlier_files().await;
     }
+
+    /// Copies the sealed segments of the first node that have no copy yet, as a backup of its disk
+    /// would.
+    pub fn copy_sealed_files(&mut self) {
+        self.sealed_files.retain(|path, _| path.exists());
+        let logs = RealDisk.list(&self.source.cluster.nodes[0].data.join("segments"));
+        for log in logs.unwrap_or_default() {
+            let mut paths = RealDisk.list(&log).unwrap_or_default();
+            paths.retain(|path| path.extension().is_some_and(|it| it == "log"));
+            paths.pop();
+            for path in paths {
+                if let Entry::Vacant(entry) = self.sealed_files.entry(path)
+                    && let Some(bytes) = files::read(&RealDisk, entry.key())
+                {
+                    entry.insert(bytes);
+                }
+            }
+        }
+    }
+
+    /// Puts the copies of files that have been rewritten since back on the first node. Those from
+    /// before a compaction may have deleted keys.
+    async fn restore_earlier_files(&mut self) {
+        let cluster = &mut self.source.cluster;
+        cluster.terminate(0).await;
+        let mut restored = 0;
+        for (path, copy) in std::mem::take(&mut self.sealed_files) {
+            if files::read(&RealDisk, &path).is_some_and(|now| succeeds(&now, &copy)) {
+                std::fs::write(path, copy).unwrap();
+                restored += 1;
+            }
+        }
+        cluster.start_node(0);
+        self.note(format!("restore {restored} earlier files on the first node"));
+        self.await_restart().await;
+    }
+}
+
+/// Returns whether a file is a later version of another one. Each rewrite raises the salt by one.
+fn succeeds(later: &[u8], earlier: &[u8]) -> bool {
+    let salt = |bytes: &[u8]| Some(u64::from_le_bytes(*bytes.get(40..)?.first_chunk()?));
+    let salts = salt(later).zip(salt(earlier));
+    salts.is_some_and(|(later, earlier)| (1..1 << 16).contains(&later.wrapping_sub(earlier)))
 }
 
 fn choose_byte<'a>(

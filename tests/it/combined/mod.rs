@@ -181,6 +181,9 @@ async fn run_seed(seed: u64, coverage: Coverage) {
     let mut world = World::start(seed, rng, features, coverage).await;
     for step in plan {
         Box::pin(world.take(step)).await;
+        if world.has(Feature::Damage) {
+            world.copy_sealed_files();
+        }
     }
     Box::pin(world.finish()).await;
 }

@@ -13,7 +13,8 @@ use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
@@ -51,6 +52,8 @@ pub struct World {
     pub sessions: Vec<SessionReader>,
     /// The cluster events that were on disk at the last check.
     pub events: Vec<protocol::api::EventView>,
+    /// The first contents of the sealed segments on the first node.
+    pub sealed_files: BTreeMap<PathBuf, Vec<u8>>,
     /// The last field, so that a failure prints it after the logs of the nodes.
     history: History,
 }
@@ -94,6 +97,7 @@ impl World {
             copier: Copier::new(rng.random()),
             sessions: Vec::new(),
             events: Vec::new(),
+            sealed_files: BTreeMap::new(),
             rng,
             history: History { seed, features, steps: Vec::new(), started_at: Instant::now() },
         };
