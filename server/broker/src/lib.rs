@@ -29,7 +29,7 @@
 //! This crate is private to the workspace; the `server` crate describes which of its items are
 //! public.
 
-#![allow(missing_docs, reason = "`.ci/semver` checks the items that `server` makes public")]
+#![allow(missing_docs, reason = "the crate is private to the workspace")]
 
 mod access;
 mod cluster;
