@@ -53,7 +53,7 @@ impl Security {
         let certificate_error =
             |error: reqwest::Error| Error::NotSent(format!("certificates: {error}").into());
         let decode = |pem: &[u8]| {
-            let text = textfile::decode_pem(pem).map(String::into_bytes);
+            let text = protocol::text::decode_pem(pem).map(String::into_bytes);
             text.map_err(|error| Error::NotSent(format!("certificates: {error}").into()))
         };
         let builder = match &self.authority {

@@ -14,9 +14,10 @@
 //!   canonical    the canonical form of JSON that is used as a key
 //!   timestamp    parses and formats timestamps
 //!   path         percent-encodes a URL path segment
+//!   text         reads the text files that users supply
 //! ```
 //!
-//! No module in this crate uses the network, the disk or a clock.
+//! No module in this crate uses the network or a clock, and only `text` reads files.
 
 pub mod api;
 mod assignor;
@@ -31,6 +32,8 @@ pub mod kafka;
 pub mod levels;
 pub mod partitioner;
 pub mod path;
+#[doc(hidden)]
+pub mod text;
 pub mod timestamp;
 mod topic;
 

@@ -9,9 +9,9 @@ use crate::cli::output::Output;
 use crate::cli::{hint, probe, wait};
 use clap::Args;
 use client::{Client, Security, address};
+use protocol::text::Syntax;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use textfile::Syntax;
 
 /// The default broker address.
 const DEFAULT_SERVER: &str = "127.0.0.1:8080";
@@ -60,16 +60,19 @@ fn server_address(text: &str) -> Result<String, String> {
 }
 
 fn read_pem(path: &Path) -> Result<Vec<u8>, Failure> {
-    textfile::read_pem(path).map(String::into_bytes).map_err(|error| Failure::file(path, &error))
+    protocol::text::read_pem(path)
+        .map(String::into_bytes)
+        .map_err(|error| Failure::file(path, &error))
 }
 
 fn read_user(path: &Path) -> Result<(String, String), Failure> {
-    let bytes = textfile::read_bytes(path).map_err(|error| Failure::file(path, &error))?;
+    let bytes = protocol::text::read_bytes(path).map_err(|error| Failure::file(path, &error))?;
     let invalid = |cause: &str| {
         let message = format!("{} must contain one line NAME:PASSWORD{cause}", path.display());
         Failure::new(Exit::Usage, message)
     };
-    let text = textfile::decode_secret(&bytes).map_err(|error| invalid(&format!(": {error}")))?;
+    let text =
+        protocol::text::decode_secret(&bytes).map_err(|error| invalid(&format!(": {error}")))?;
     if text.trim_start().starts_with("-----BEGIN ") {
         return Err(invalid(", but it is in PEM format")
             .hint("name a client certificate NAME.crt, and put its key beside it as NAME.key"));

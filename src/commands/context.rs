@@ -87,11 +87,11 @@ impl Contexts {
     }
 
     fn read_from(path: &Path) -> Result<Self, Failure> {
-        let text = match textfile::read(path) {
+        let text = match protocol::text::read(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
             text => text.map_err(|error| Failure::file(path, &error))?,
         };
-        toml::from_str(&textfile::normalize_toml_spaces(&text)).map_err(|error| {
+        toml::from_str(&protocol::text::normalize_toml_spaces(&text)).map_err(|error| {
             Failure::new(Exit::Failed, format!("{}: {}", path.display(), error.message()))
         })
     }

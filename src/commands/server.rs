@@ -269,7 +269,8 @@ fn is_kafka_unset(config: &Config, file: Option<&Path>) -> bool {
         let source = matches.subcommand_matches("server").and_then(|it| it.value_source("kafka"));
         source.is_some_and(|source| source != ValueSource::DefaultValue)
     });
-    let file = file.and_then(|path| SettingsFile::read(path, &textfile::read(path).ok()?).ok());
+    let file =
+        file.and_then(|path| SettingsFile::read(path, &protocol::text::read(path).ok()?).ok());
     let in_file = file.is_some_and(|file| file.names().iter().any(|name| name == "kafka"));
     let is_default = config.kafka == Config::default().kafka && config.advertise_kafka.is_empty();
     is_default && !in_arguments && !in_file
@@ -322,7 +323,7 @@ fn limit_core_dumps(config: &Config) {
 fn configure(config: NodeConfig, file: Option<&Path>) -> Result<NodeConfig, String> {
     let config = match file {
         Some(path) => {
-            let text = textfile::read(path)
+            let text = protocol::text::read(path)
                 .map_err(|error| format!("config {}: {error}", path.display()))?;
             let file = SettingsFile::read(path, &text).map_err(|error| error.0)?;
             let names = file.names();

@@ -58,8 +58,8 @@ impl SetArgs {
     fn password(&self, output: &Output) -> Result<Option<String>, Failure> {
         let Some(path) = &self.password_file else { return Ok(None) };
         let failure = |error| Failure::file(path, &error);
-        let bytes = textfile::read_bytes_or_stdin(path).map_err(failure)?;
-        let password = textfile::decode_secret(&bytes).map_err(failure)?;
+        let bytes = protocol::text::read_bytes_or_stdin(path).map_err(failure)?;
+        let password = protocol::text::decode_secret(&bytes).map_err(failure)?;
         // An application that reads the same file without decoding it would send a different
         // password.
         if !bytes.starts_with(password.as_bytes()) {

@@ -75,7 +75,7 @@ impl Profile {
 /// Returns the sections of a file, or none if it does not exist.
 fn read_file(path: Option<&Path>) -> Result<BTreeMap<String, BTreeMap<String, String>>, String> {
     let Some(path) = path else { return Ok(BTreeMap::new()) };
-    let text = match textfile::read(path) {
+    let text = match protocol::text::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(BTreeMap::new()),
         text => text.map_err(|error| format!("{}: {error}", path.display()))?,
     };

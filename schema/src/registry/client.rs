@@ -259,7 +259,7 @@ fn root_cause(mut error: &dyn std::error::Error) -> String {
 fn read_credentials(path: &Path) -> Result<(String, String), Error> {
     // The path is left out, because it may be the credentials themselves, given by mistake.
     let invalid = |reason: &str| Error::new(format_args!("the credentials file: {reason}"));
-    let text = textfile::read(path).map_err(|error| invalid(&error.to_string()))?;
+    let text = protocol::text::read(path).map_err(|error| invalid(&error.to_string()))?;
     let line = Some(text.trim_end_matches('\n')).filter(|line| !line.contains('\n'));
     let (user, password) = line
         .and_then(|line| line.split_once(':'))
@@ -269,7 +269,7 @@ fn read_credentials(path: &Path) -> Result<(String, String), Error> {
 
 fn read_certificates(path: &Path) -> Result<Vec<Certificate>, Error> {
     let invalid = |reason: &str| Error::new(format_args!("{}: {reason}", path.display()));
-    let text = textfile::read(path).map_err(|error| invalid(&error.to_string()))?;
+    let text = protocol::text::read(path).map_err(|error| invalid(&error.to_string()))?;
     let certificates = Certificate::from_pem_bundle(text.as_bytes()).ok();
     certificates
         .filter(|it| !it.is_empty())

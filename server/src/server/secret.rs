@@ -107,9 +107,9 @@ fn find_with(
 
 /// Describes the invisible bytes that an editor may have added to a secret.
 fn editor_trace(text: &[u8]) -> Option<&'static str> {
-    if textfile::has_byte_order_mark(text) {
+    if protocol::text::has_byte_order_mark(text) {
         Some("starts with a byte order mark")
-    } else if textfile::Encoding::detect(text).is_some() {
+    } else if protocol::text::Encoding::detect(text).is_some() {
         Some("is encoded as UTF-16")
     } else if text.is_ascii() && text.contains(&b'\r') {
         Some("has a carriage return between its lines")
@@ -167,7 +167,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
         );
         return Err(invalid(message));
     }
-    let text = textfile::read_bytes(path).map_err(|error| with_path(path, &error))?;
+    let text = protocol::text::read_bytes(path).map_err(|error| with_path(path, &error))?;
     let text = text.trim_ascii().to_vec();
     if text.len() < BYTES_MIN {
         let length = text.len();

@@ -101,7 +101,7 @@ impl ResultSink<'_> {
 impl PreviousResult {
     /// Reads the result of an earlier run of the same command.
     pub(in crate::bench) fn read(path: &Path, bench: &str) -> Result<Self, Failure> {
-        let text = textfile::read(path).map_err(|error| Failure::file(path, &error))?;
+        let text = protocol::text::read(path).map_err(|error| Failure::file(path, &error))?;
         let file = path.display().to_string();
         let reject = |reason: String| {
             let hint = format!("write one with `ottla bench {bench} … --format json > FILE`");

@@ -3,12 +3,12 @@
 use super::Desired;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
+use protocol::text::Syntax;
 use std::path::Path;
-use textfile::Syntax;
 
 /// Reads a declaration from a file, or from standard input if `path` is `-`.
 pub(super) fn read(path: &Path) -> Result<Desired, Failure> {
-    let text = textfile::read_or_stdin(path).map_err(|error| Failure::file(path, &error))?;
+    let text = protocol::text::read_or_stdin(path).map_err(|error| Failure::file(path, &error))?;
     parse(&text).map_err(|reason| {
         Failure::new(Exit::Usage, format!("{}: {}", path.display(), reason.trim_end()))
             .hint("`ottla cluster export` prints a file in the expected format")
@@ -16,7 +16,7 @@ pub(super) fn read(path: &Path) -> Result<Desired, Failure> {
 }
 
 fn parse(text: &str) -> Result<Desired, String> {
-    let text = &textfile::normalize_toml_spaces(text);
+    let text = &protocol::text::normalize_toml_spaces(text);
     if text.trim_start().starts_with('{') {
         return serde_json::from_str(text).map_err(|error| error.to_string());
     }

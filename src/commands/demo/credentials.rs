@@ -40,7 +40,8 @@ pub(super) fn admin_client(
     if !path.exists() {
         return Ok(Client::new(brokers, timeout));
     }
-    let read = |name| textfile::read(path.join(name)).map_err(|error| Failure::file(&path, &error));
+    let read =
+        |name| protocol::text::read(path.join(name)).map_err(|error| Failure::file(&path, &error));
     let user = read(ADMIN_PASSWORD)?;
     let security = Security {
         authority: Some(read(AUTHORITY)?.into_bytes()),

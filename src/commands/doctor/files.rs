@@ -45,7 +45,7 @@ impl Paths {
     pub(super) fn with_config(&self) -> Result<Self, Failure> {
         let Some(path) = &self.config else { return Ok(self.clone()) };
         let usage = |message: String| Failure::new(Exit::Usage, message);
-        let text = textfile::read(path).map_err(|error| Failure::file(path, &error))?;
+        let text = protocol::text::read(path).map_err(|error| Failure::file(path, &error))?;
         let file = SettingsFile::read(path, &text).map_err(|error| usage(error.0))?;
         let command = args::command().mut_subcommand("doctor", |it| file.apply_defaults(it));
         let matches = args::parse_again(command).map_err(|error| usage(error.to_string()))?;

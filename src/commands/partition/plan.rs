@@ -3,10 +3,10 @@
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use client::MovePlan;
+use protocol::text::Syntax;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::Path;
-use textfile::Syntax;
 
 const EXAMPLE: &str = r#"a plan has the form {"partitions": [{"topic": "orders", "partition": 0, "replicas": [1, 2, 4]}]}"#;
 /// The fields that select what to move. Every field of [`MovePlan`] has a default, so any object
@@ -15,7 +15,7 @@ const SELECTORS: [&str; 3] = ["partitions", "away_from", "replication_factor"];
 
 /// Reads a plan from a file, or from standard input if `path` is `-`.
 pub(super) fn read(path: &Path) -> Result<MovePlan, Failure> {
-    let text = textfile::read_or_stdin(path).map_err(|error| Failure::file(path, &error))?;
+    let text = protocol::text::read_or_stdin(path).map_err(|error| Failure::file(path, &error))?;
     parse(&text).map_err(|reason| {
         Failure::new(Exit::Usage, format!("{}: {reason}", path.display())).hint(EXAMPLE)
     })

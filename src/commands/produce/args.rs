@@ -14,9 +14,9 @@ use crate::commands::topic;
 use clap::{Args, ValueEnum};
 use protocol::TopicName;
 use protocol::batch::Compression;
+use protocol::text::Encoding;
 use std::path::PathBuf;
 use std::time::Duration;
-use textfile::Encoding;
 
 /// Flags of `ottla produce`.
 #[derive(Debug, Args)]

@@ -41,13 +41,13 @@ use header::Header;
 use input::Input;
 use pending::PendingBatches;
 use protocol::batch::DELIVER_AT_HEADER;
+use protocol::text::stream::Source;
 use protocol::{PartitionId, TopicName};
 use read::{Chunk, Framing, Reader, Unit};
 use schedule::Schedule;
 use std::io::ErrorKind;
 use std::path::Path;
 use summary::Tally;
-use textfile::stream::Source;
 
 /// The maximum total size of unacknowledged records. Reading pauses at this limit.
 const BUFFER_BYTES: usize = 32 * 1024 * 1024;

@@ -1,9 +1,9 @@
-//! Files from users are read through the `textfile` crate, so that every file accepts the same
+//! Files from users are read through `protocol::text`, so that every file accepts the same
 //! encodings.
 
 use super::sources::{assert_no_violations, sources};
 
-/// The calls that read a file or standard input without `textfile`.
+/// The calls that read a file or standard input without `protocol::text`.
 const DIRECT_READS: &[&str] =
     &["fs::read(", "read_to_string(", "File::open(", ".read(true)", "stdin()", "_pem_file("];
 
@@ -30,7 +30,7 @@ const PARENT_WATCH: (&str, &str) =
     ("src/commands/server.rs", "let mut stdin = tokio::io::stdin();");
 
 #[test]
-fn files_from_users_are_read_only_through_textfile() {
+fn files_from_users_are_read_only_through_one_module() {
     let mut violations = Vec::new();
     let mut uses = 0;
     for source in sources(&["src", "server", "client/src", "schema/src"]) {
@@ -39,16 +39,19 @@ fn files_from_users_are_read_only_through_textfile() {
             continue;
         }
         for (line, text) in source.code() {
-            uses += usize::from(text.contains("textfile::read"));
+            uses += usize::from(text.contains("protocol::text::read"));
             let has = |needle: &&str| text.contains(needle);
             let is_exempt = EXEMPT_LINES.iter().any(has)
-                || text.contains("textfile::")
+                || text.contains("protocol::text::")
                 || (path, text.trim()) == PARENT_WATCH;
             if DIRECT_READS.iter().any(has) && !is_exempt {
                 violations.push(format!("{path}:{line}: {}", text.trim()));
             }
         }
     }
-    assert!(uses > 0, "the search finds no use of textfile");
-    assert_no_violations(&violations, "read a user's file with textfile, or add to EXEMPT_SOURCES");
+    assert!(uses > 0, "the search finds no use of protocol::text");
+    assert_no_violations(
+        &violations,
+        "read a user's file with protocol::text, or add to EXEMPT_SOURCES",
+    );
 }

@@ -14,7 +14,7 @@ use std::path::Path;
 
 /// Rewrites a text file in the form with this index in [`saved_forms`].
 fn save_again(path: &Path, form: usize) {
-    fs::write(path, &saved_forms(&textfile::read(path).unwrap())[form]).unwrap();
+    fs::write(path, &saved_forms(&protocol::text::read(path).unwrap())[form]).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -64,7 +64,7 @@ pub struct Config {
 impl Config {
     /// Parses a `client.properties` file, and loads the certificates and keys that it names.
     pub fn read(path: &Path) -> Result<Self, Error> {
-        let text = textfile::read_bytes(path)
+        let text = protocol::text::read_bytes(path)
             .and_then(|bytes| properties::decode(&bytes))
             .map_err(|error| Error::config(format!("cannot read {}: {error}", path.display())))?;
         Self::parse(&text).map_err(|error| error.about(path.display()))

@@ -73,12 +73,12 @@ fn load(setting: &Setting, purpose: Purpose) -> Result<String, Error> {
         return Ok(setting.value.clone());
     }
     let unreadable = |error| setting.error(format!("names a file that cannot be read: {error}"));
-    let bytes = textfile::read_bytes(&setting.value).map_err(|error| {
+    let bytes = protocol::text::read_bytes(&setting.value).map_err(|error| {
         unreadable(error).with_hint("a relative path starts at the current directory")
     })?;
     match Format::detect(&bytes) {
         Some(format) => Err(format.refusal(setting, purpose)),
-        None => textfile::decode_pem(&bytes).map_err(unreadable),
+        None => protocol::text::decode_pem(&bytes).map_err(unreadable),
     }
 }
 

@@ -4,10 +4,10 @@
 //! A value is checked only when it is used, so that an unrelated setting cannot cause an error.
 
 use crate::Error;
+use protocol::text::{BinaryFormat, Encoding};
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::{fmt, io};
-use textfile::{BinaryFormat, Encoding};
 
 /// The keys of librdkafka, whose values have no escapes and no continuation lines. Inline PEM is
 /// not listed: it has no backslashes of its own, so users may fold it.
@@ -41,12 +41,12 @@ pub(super) struct Setting {
 
 /// Decodes UTF-8 or UTF-16, and otherwise Latin-1, which is Java's encoding for these files.
 pub(super) fn decode(bytes: &[u8]) -> io::Result<String> {
-    textfile::decode(bytes).or_else(|error| {
+    protocol::text::decode(bytes).or_else(|error| {
         let is_binary = BinaryFormat::detect(bytes).is_some() || bytes.contains(&0);
         if is_binary || Encoding::detect(bytes).is_some() {
             return Err(error);
         }
-        textfile::decode(bytes.iter().copied().map(char::from).collect::<String>().as_bytes())
+        protocol::text::decode(bytes.iter().copied().map(char::from).collect::<String>().as_bytes())
     })
 }
 

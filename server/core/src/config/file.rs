@@ -2,9 +2,9 @@
 
 use super::{ConfigError, NAME, flags, nearest};
 use clap::Command;
+use protocol::text::Syntax;
 use std::collections::BTreeMap;
 use std::path::Path;
-use textfile::Syntax;
 use toml::{Spanned, Value};
 
 /// The settings in a configuration file. They replace the defaults, so flags and environment
@@ -16,7 +16,7 @@ impl SettingsFile {
     /// Parses a configuration file. Errors for unknown keys and invalid values include the line
     /// number.
     pub fn read(path: &Path, text: &str) -> Result<Self, ConfigError> {
-        let text = &textfile::normalize_toml_spaces(text);
+        let text = &protocol::text::normalize_toml_spaces(text);
         let error_at = |byte: usize, reason: &str| {
             let place = format!("{}:{}", path.display(), line_of(text, byte));
             ConfigError(match Syntax::guess(text) {

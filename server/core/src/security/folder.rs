@@ -77,7 +77,7 @@ impl FirstAdmin {
         let invalid = |reason: String| {
             io::Error::new(io::ErrorKind::InvalidInput, format!("{}: {reason}", path.display()))
         };
-        match textfile::read(&path) {
+        match protocol::text::read(&path) {
             Ok(text) => {
                 serde_json::from_str(&text).map(Some).map_err(|error| invalid(error.to_string()))
             }
@@ -216,7 +216,7 @@ mod tests {
         assert!(tls.reload().unwrap(), "a certificate was revoked");
         assert!(folder.revoke_node(NodeId(9)).is_err(), "node 9 has no certificate");
 
-        let contents = textfile::read(path.join(ADMIN_PASSWORD)).unwrap();
+        let contents = protocol::text::read(path.join(ADMIN_PASSWORD)).unwrap();
         let (name, password) = contents.trim().split_once(':').unwrap();
         let admin = FirstAdmin::read(&node).unwrap().unwrap();
         let verifier = admin.password.verifier(Mechanism::Sha256).unwrap();

@@ -441,7 +441,7 @@ fn read_files(folder: &Path) -> io::Result<TlsFileContents> {
 
 fn read_file(folder: &Path, name: &str) -> io::Result<Vec<u8>> {
     let path = folder.join(name);
-    match textfile::read_pem(&path).map(String::into_bytes) {
+    match protocol::text::read_pem(&path).map(String::into_bytes) {
         Err(error) if OPTIONAL.contains(&name) && error.kind() == io::ErrorKind::NotFound => {
             Ok(Vec::new())
         }

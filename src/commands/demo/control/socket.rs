@@ -73,7 +73,7 @@ impl Drop for DataLock {
 
 /// Returns the socket of the demo that last ran in `data`.
 pub(super) fn of_data(data: &Path) -> Option<PathBuf> {
-    let socket = PathBuf::from(textfile::read(data.join(LOCK_FILE)).ok()?);
+    let socket = PathBuf::from(protocol::text::read(data.join(LOCK_FILE)).ok()?);
     is_private(socket.parent()?).then_some(socket)
 }
 

@@ -8,6 +8,7 @@ use super::{ITEM_BYTES_MAX, Sink, Unit, invalid, marks, too_large};
 use crate::cli::failure::Failure;
 use crate::commands::produce::input;
 use protocol::canonical;
+use protocol::text::stream::{PEEK_BYTES_MAX, Stream};
 use serde::de::{self, IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize as _, Deserializer as _};
 use serde_json::Deserializer;
@@ -15,7 +16,6 @@ use serde_json::value::RawValue;
 use std::cell::Cell;
 use std::fmt;
 use std::io::{self, BufReader, Read};
-use textfile::stream::{PEEK_BYTES_MAX, Stream};
 
 /// Returns whether `start` begins with an array or object that is valid as far as it goes.
 pub(super) fn is_json(start: &[u8]) -> bool {

@@ -3,8 +3,8 @@
 use super::marks::MARK;
 use super::{ITEM_BYTES_MAX, Sink, invalid, json, too_large};
 use crate::cli::failure::Failure;
+use protocol::text::stream::{PEEK_BYTES_MAX, Stream};
 use std::io::{BufRead as _, BufReader, Read as _};
-use textfile::stream::{PEEK_BYTES_MAX, Stream};
 
 /// What the lines contain, which decides what is removed from them besides the line feed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -21,14 +21,14 @@ pub(super) use rows::CsvArgs;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::record::kcat;
+use protocol::text::stream::{PEEK_BYTES_MAX, Source, Stream};
+use protocol::text::{BinaryFormat, Encoding};
 use std::cell::RefCell;
 use std::io::{self, Read};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use textfile::stream::{PEEK_BYTES_MAX, Source, Stream};
-use textfile::{BinaryFormat, Encoding};
 use tokio::sync::mpsc;
 
 /// The maximum size of a line, a JSON value or a CSV row. No topic accepts a record of this size.

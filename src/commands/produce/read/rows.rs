@@ -11,11 +11,11 @@ use crate::cli::failure::Failure;
 use clap::{Args, ValueEnum};
 use csv::{ByteRecord, ReaderBuilder, Terminator};
 use protocol::canonical;
+use protocol::text::stream::{PEEK_BYTES_MAX, Stream};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead as _, BufReader, Read as _};
-use textfile::stream::{PEEK_BYTES_MAX, Stream};
 
 /// The maximum number of characters of a cell or of the header that an error quotes.
 const QUOTED_CHARS_MAX: usize = 200;

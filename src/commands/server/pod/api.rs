@@ -64,8 +64,8 @@ impl Api {
         let create = || -> Result<Self, Box<dyn Error>> {
             let host = env::var("KUBERNETES_SERVICE_HOST")?;
             let port = env::var("KUBERNETES_SERVICE_PORT")?.parse()?;
-            let namespace = textfile::read(format!("{ACCOUNT}/namespace"))?.trim().to_owned();
-            let authorities = textfile::read_pem(format!("{ACCOUNT}/ca.crt"))?;
+            let namespace = protocol::text::read(format!("{ACCOUNT}/namespace"))?.trim().to_owned();
+            let authorities = protocol::text::read_pem(format!("{ACCOUNT}/ca.crt"))?;
             // This fails only if a provider is installed already.
             drop(Arc::unwrap_or_clone(server::security::tls::provider()).install_default());
             let client = Client::builder()
@@ -140,7 +140,8 @@ pub(super) fn address(host: &str, port: u64) -> String {
 
 async fn send<T: DeserializeOwned>(request: RequestBuilder) -> Result<T, ApiError> {
     // The kubelet rotates the token.
-    let token = textfile::read(format!("{ACCOUNT}/token")).map_err(|error| unavailable(&error))?;
+    let token =
+        protocol::text::read(format!("{ACCOUNT}/token")).map_err(|error| unavailable(&error))?;
     let sent = request.bearer_auth(token.trim()).send().await;
     let mut response = sent.map_err(|error| unavailable(&error))?;
     let mut body = Vec::new();

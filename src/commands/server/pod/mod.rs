@@ -99,7 +99,7 @@ impl Pod {
     ) -> Result<Option<Self>, Failure> {
         let Some(pod) = &args.pod else { return Ok(None) };
         let hosts = Path::new("/etc/hosts");
-        let hosts = textfile::read(hosts).map_err(|error| Failure::file(hosts, &error))?;
+        let hosts = protocol::text::read(hosts).map_err(|error| Failure::file(hosts, &error))?;
         let names = Names::parse(pod, &hosts).map_err(refusal)?;
         let api = Api::of_pod()?;
         let volume = Volume::read(&config.data)?;
@@ -198,7 +198,7 @@ fn save(plan: &Plan) {
 /// Returns the last plan if the API is unavailable, because the kubelet restarts a container even
 /// while the control plane is down.
 fn saved_plan(volume: Volume, error: ApiError) -> Result<Plan, ApiError> {
-    match serde_json::from_str::<Plan>(&textfile::read(SAVED_PLAN).unwrap_or_default()) {
+    match serde_json::from_str::<Plan>(&protocol::text::read(SAVED_PLAN).unwrap_or_default()) {
         Ok(plan) if volume.holds(plan.node) && matches!(error, ApiError::Unavailable(_)) => {
             tracing::warn!("starting with the settings of the last start: {error}");
             Ok(plan)

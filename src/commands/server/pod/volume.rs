@@ -46,7 +46,7 @@ impl Volume {
             has_data |= data.join(name).try_exists().map_err(|it| Failure::file(data, &it))?;
         }
         // Without a label, the roster gives the id, and the node refuses data of another id.
-        let text = textfile::read(data.join(LABEL_FILE)).unwrap_or_default();
+        let text = protocol::text::read(data.join(LABEL_FILE)).unwrap_or_default();
         Ok(Self { has_data, label: serde_json::from_str(&text).ok() })
     }
 

@@ -83,7 +83,7 @@ fn commit(path: &Path) -> io::Result<()> {
 }
 
 pub(super) fn read(path: &Path) -> io::Result<String> {
-    textfile::read_pem(path).map_err(|error| with_path(path, &error))
+    protocol::text::read_pem(path).map_err(|error| with_path(path, &error))
 }
 
 pub(super) fn read_optional(path: &Path) -> io::Result<Option<String>> {

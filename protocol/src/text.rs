@@ -1,7 +1,7 @@
 //! Reads the text files that users give to Ottla: settings, plans, passwords, certificates, keys
 //! and records.
 //!
-//! Editors save the same text in different ways. This crate returns UTF-8 without a byte order
+//! Editors save the same text in different ways. This module returns UTF-8 without a byte order
 //! mark, so that no parser has to handle those differences, and names the format of a file that is
 //! not text.
 //!

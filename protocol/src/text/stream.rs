@@ -4,8 +4,8 @@
 //! the input needs. No conversion waits for more input while it has output, so a line from a pipe
 //! is available as soon as it arrives.
 
-use crate::binary::GZIP_SIGNATURE;
-use crate::{Encoding, invalid};
+use super::binary::GZIP_SIGNATURE;
+use super::{Encoding, invalid};
 use encoding_rs::DecoderResult;
 use flate2::read::MultiGzDecoder;
 use std::fs::File;

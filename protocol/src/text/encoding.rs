@@ -1,6 +1,6 @@
 //! Character encodings, and their detection from the start of a file.
 
-use crate::invalid;
+use super::invalid;
 use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE};
 use std::str::FromStr;
 use std::{fmt, io};
@@ -63,7 +63,7 @@ pub(crate) fn decode(bytes: &[u8]) -> io::Result<String> {
         return Ok(text.into_owned());
     }
     let valid = text.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default();
-    let line = crate::with_line_feeds(valid).split('\n').count();
+    let line = super::with_line_feeds(valid).split('\n').count();
     Err(invalid(format!("line {line} is not valid {encoding}; save the file as UTF-8")))
 }
 
