@@ -1,126 +1,131 @@
-//! Reads the text files that users give to Ottla: settings, plans, passwords, certificates, keys
-//! and records.
+//! Reads the text files that users give to Ottla: settings, plans, passwords, certificates and
+//! keys.
 //!
-//! Editors save the same text in different ways. This module returns UTF-8 without a byte order
-//! mark, so that no parser has to handle those differences, and names the format of a file that is
-//! not text.
-//!
-//! | content | function | line endings |
-//! |---|---|---|
-//! | settings, plans and other documents | [`read`], [`decode`] | converted to `\n` |
-//! | certificates and keys | [`read_pem`], [`decode_pem`] | converted to `\n` |
-//! | passwords | [`decode_secret`] | kept, except at the end |
-//! | keys that may be binary | [`read_bytes`] | kept |
-//! | input of any length | [`stream`] | as the caller chooses |
-//!
-//! Errors do not include the path of the file.
+//! A file is UTF-8, unless its byte order mark says that it is UTF-16. Nothing is guessed. Errors
+//! do not include the path of the file.
 
-mod binary;
-mod encoding;
-mod spaces;
 pub mod stream;
-mod syntax;
 
-pub use binary::BinaryFormat;
-pub use encoding::{Encoding, has_byte_order_mark};
-pub use spaces::normalize_toml_spaces;
-pub use syntax::Syntax;
-
+use encoding_rs::{Encoding, UTF_8};
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// The maximum size of a text file that is read whole.
-pub const FILE_BYTES_MAX: u64 = 64 << 20;
+/// The maximum size of a file that is read whole.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+
+/// Why a file cannot be read as text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The file exceeds the size limit.
+    #[error("the file exceeds the limit of {} MiB", FILE_BYTES_MAX >> 20)]
+    TooLarge,
+    /// A line has bytes that are invalid in the file's encoding.
+    #[error("line {line} is not valid {encoding}; save the file as plain text in UTF-8")]
+    Malformed {
+        /// The number of the line, which starts at 1.
+        line: usize,
+        /// The name of the encoding.
+        encoding: &'static str,
+    },
+    /// The file has a NUL character, which no text has.
+    #[error(
+        "the file has a NUL character, so it is binary, UTF-32, or UTF-16 without a byte order \
+         mark; save it as plain text in UTF-8"
+    )]
+    Nul,
+    /// A file of certificates or keys has no PEM block, and is not text.
+    #[error(
+        "the file is not PEM text in UTF-8; convert DER with `openssl x509`, `openssl pkey` or \
+         `openssl crl` and `-inform der`, PKCS #12 with `openssl pkcs12 -nodes`, and a Java \
+         keystore with `keytool -exportcert -rfc`"
+    )]
+    NotPem,
+}
+
+impl From<Error> for io::Error {
+    fn from(error: Error) -> Self {
+        Self::new(io::ErrorKind::InvalidData, error)
+    }
+}
 
 /// Reads the file at `path` and [decodes](decode) it.
 pub fn read(path: impl AsRef<Path>) -> io::Result<String> {
-    decode(&read_bytes(path)?)
-}
-
-/// Reads `source` to its end and [decodes](decode) it. Fails if it has more than [`FILE_BYTES_MAX`]
-/// bytes.
-pub fn read_from(source: impl Read) -> io::Result<String> {
-    decode(&read_bounded(source)?)
-}
-
-/// Reads the file at `path`, or standard input if `path` is `-`, and [decodes](decode) it.
-pub fn read_or_stdin(path: &Path) -> io::Result<String> {
-    decode(&read_bytes_or_stdin(path)?)
+    Ok(decode(&read_bytes(path)?)?)
 }
 
 /// Reads the PEM file at `path` and [decodes](decode_pem) it.
 pub fn read_pem(path: impl AsRef<Path>) -> io::Result<String> {
-    decode_pem(&read_bytes(path)?)
+    Ok(decode_pem(&read_bytes(path)?)?)
 }
 
-/// Reads the file at `path` without decoding it. Fails if it has more than [`FILE_BYTES_MAX`]
-/// bytes.
+/// Reads the file at `path` without decoding it, up to the size limit.
 pub fn read_bytes(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
     read_bounded(File::open(path)?)
 }
 
-/// Reads the file at `path`, or standard input if `path` is `-`, without decoding it.
-pub fn read_bytes_or_stdin(path: &Path) -> io::Result<Vec<u8>> {
-    read_bounded(stream::Source::open(path)?)
-}
-
-fn read_bounded(source: impl Read) -> io::Result<Vec<u8>> {
+/// Reads `source` to its end without decoding it, up to the size limit.
+pub fn read_bounded(source: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let mut source = source.take(FILE_BYTES_MAX + 1);
     source.read_to_end(&mut bytes)?;
-    if source.limit() == 0 {
-        return Err(invalid(format!("the file exceeds the limit of {} MiB", FILE_BYTES_MAX >> 20)));
-    }
-    Ok(bytes)
+    if source.limit() == 0 { Err(Error::TooLarge.into()) } else { Ok(bytes) }
 }
 
-/// Decodes UTF-8 or UTF-16. Converts CRLF and CR line endings to LF, and removes the byte order
-/// mark from the start of the file and of each line, where joined files have one.
-pub fn decode(bytes: &[u8]) -> io::Result<String> {
-    reject_binary(bytes)?;
-    encoding::decode(bytes).map(|text| with_line_feeds(&text).replace("\n\u{feff}", "\n"))
+/// Decodes a document. Converts CRLF and CR to LF, and removes the byte order mark from the start
+/// of each line, where joined files have one.
+pub fn decode(bytes: &[u8]) -> Result<String, Error> {
+    Ok(normalize_lines(&decode_exactly(bytes)?))
 }
 
 /// Decodes a password, or a line that contains one. Removes the byte order mark and the line
 /// endings at the end. Every other character is part of the secret.
-pub fn decode_secret(bytes: &[u8]) -> io::Result<String> {
-    let text = encoding::decode(bytes).or_else(|error| reject_binary(bytes).and(Err(error)))?;
-    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+pub fn decode_secret(bytes: &[u8]) -> Result<String, Error> {
+    Ok(decode_exactly(bytes)?.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// Decodes certificates and keys in PEM format, like [`decode`].
-///
-/// The text between PEM blocks may be in any encoding (RFC 7468 §2), and files that were
-/// concatenated may each have a byte order mark.
-pub fn decode_pem(bytes: &[u8]) -> io::Result<String> {
-    let text = encoding::decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into());
-    if !text.contains("-----BEGIN ") {
-        // DER starts with a sequence. Its length takes extra bytes unless it is a key of under 128
-        // bytes.
-        if matches!(bytes, [0x30, 0x80..=0x84, ..] | [0x30, _, 0x02, 0x01, ..]) {
-            return Err(invalid(
-                "the file is in DER or PKCS #12 format, not PEM; convert it with `openssl x509`, \
-                 `openssl pkey` or `openssl crl` and `-inform der`, or with `openssl pkcs12 -nodes`",
-            ));
-        }
-        reject_binary(bytes)?;
+/// Decodes certificates and keys, like [`decode`]. The text between PEM blocks may be in any
+/// encoding (RFC 7468 §2).
+pub fn decode_pem(bytes: &[u8]) -> Result<String, Error> {
+    let (text, _, is_malformed) = UTF_8.decode(bytes);
+    if !text.contains("-----BEGIN ") && (is_malformed || text.contains('\0')) {
+        return Err(Error::NotPem);
     }
-    Ok(with_line_feeds(&text).replace('\u{feff}', ""))
+    Ok(normalize_lines(&text).replace('\u{feff}', ""))
 }
 
-fn reject_binary(bytes: &[u8]) -> io::Result<()> {
-    BinaryFormat::detect(bytes).map_or(Ok(()), |BinaryFormat { name, remedy }| {
-        Err(invalid(format!("the file is {name}, not text; {remedy}")))
+/// Returns whether `bytes` start with the byte order mark of UTF-8 or UTF-16.
+pub fn has_byte_order_mark(bytes: &[u8]) -> bool {
+    Encoding::for_bom(bytes).is_some()
+}
+
+/// Returns the end of the message for a syntax error at `offset`. It names a space on that line
+/// that only looks like a plain one, as in text from a web page, and is empty if there is none.
+pub fn space_hint(text: &str, offset: usize) -> String {
+    let start = text.get(..offset).and_then(|before| before.rfind('\n')).map_or(0, |at| at + 1);
+    let mut line = text.get(start..).unwrap_or_default().chars().take_while(|it| *it != '\n');
+    let is_space = |it: &char| it.is_whitespace() || matches!(it, '\u{200b}' | '\u{2060}');
+    line.find(|it| !it.is_ascii() && is_space(it)).map_or_else(String::new, |space| {
+        let code = u32::from(space);
+        format!("; the line has a no-break or other Unicode space (U+{code:04X}), so type it again")
     })
 }
 
-fn with_line_feeds(text: &str) -> String {
-    text.replace("\r\n", "\n").replace('\r', "\n")
+fn decode_exactly(bytes: &[u8]) -> Result<String, Error> {
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+    if text.contains('\0') {
+        return Err(Error::Nul);
+    }
+    if is_malformed {
+        let valid = text.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default();
+        let line = normalize_lines(valid).split('\n').count();
+        return Err(Error::Malformed { line, encoding: encoding.name() });
+    }
+    Ok(text.into_owned())
 }
 
-fn invalid(message: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, message.into())
+fn normalize_lines(text: &str) -> String {
+    text.replace("\r\n", "\n").replace('\r', "\n").replace("\n\u{feff}", "\n")
 }
 
 #[cfg(test)]
@@ -133,39 +138,34 @@ mod tests {
 
     #[test]
     fn byte_order_marks_and_line_endings_do_not_change_the_text() {
-        let saved = [
+        for bytes in [
             "é\nb\n".into(),
-            "é\rb\r".into(),
-            "\u{feff}é\r\n\u{feff}b\r\n".into(),
-            "\u{feff}é\r\nb\r\n".into(),
+            "é\rb\n".into(),
+            "\u{feff}é\r\n\u{feff}b\r".into(),
             utf16("\u{feff}é\r\nb\r\n", u16::to_le_bytes),
             utf16("\u{feff}é\r\nb\r\n", u16::to_be_bytes),
-            utf16("é\r\nb\r\n", u16::to_le_bytes),
-            utf16("é\r\nb\r\n", u16::to_be_bytes),
-        ];
-        for bytes in saved {
+        ] {
             assert_eq!(decode(&bytes).unwrap(), "é\nb\n", "{bytes:?}");
         }
     }
 
     #[test]
     fn an_endless_source_is_rejected_at_the_size_limit() {
-        let error = read_from(io::repeat(b'a')).unwrap_err();
+        let error = read_bounded(io::repeat(b'a')).unwrap_err();
         assert_eq!(error.to_string(), "the file exceeds the limit of 64 MiB");
     }
 
     #[test]
-    fn a_file_that_is_not_text_is_named_in_the_error() {
+    fn a_file_that_is_not_text_is_rejected_with_the_cause() {
         for (bytes, expected) in [
-            (&b"a\r\nb\r\ncaf\xe9"[..], "line 3 is not valid UTF-8; save the file as UTF-8"),
-            (b"\xff\xfea\0b", "not valid UTF-16LE"),
-            (b"\xff\xfe\0\0a\0\0\0", "UTF-32"),
-            (b"\x1f\x8b\x08\0", "gzip"),
-            (b"PK\x03\x04", "ZIP"),
-            (b"{\\rtf1\\ansi", "Rich Text"),
+            (&b"a\r\nb\rcaf\xe9"[..], Error::Malformed { line: 3, encoding: "UTF-8" }),
+            (b"\xff\xfea\0b", Error::Malformed { line: 1, encoding: "UTF-16LE" }),
+            (b"a\0b\0", Error::Nul),
+            (b"\xff\xfe\0\0a\0\0\0", Error::Nul),
+            (b"\x1f\x8b\x08\0", Error::Nul),
         ] {
-            let error = decode(bytes).unwrap_err().to_string();
-            assert!(error.contains(expected), "{error}");
+            assert_eq!((decode(bytes), decode_secret(bytes)), (Err(expected), Err(expected)));
+            assert_eq!(decode_pem(bytes), Err(Error::NotPem));
         }
     }
 
@@ -176,7 +176,6 @@ mod tests {
             (utf16("\u{feff}secret\r\n", u16::to_le_bytes), "secret"),
             (" a\r\nb \n\n".into(), " a\r\nb "),
             ("ada:\u{feff}secret\n".into(), "ada:\u{feff}secret"),
-            ("{\\rtf1".into(), "{\\rtf1"),
         ] {
             assert_eq!(decode_secret(&bytes).unwrap(), expected);
         }
@@ -189,8 +188,12 @@ mod tests {
         let expected = format!("# caf\u{fffd}\n{}", block.replace('\r', "").repeat(2));
         assert_eq!(decode_pem(&bytes).unwrap(), expected);
         assert_eq!(decode_pem(b"").unwrap(), "");
-        let error = |bytes| decode_pem(bytes).unwrap_err().to_string();
-        assert!(error(b"\x30\x82\x01\x0a").contains("DER"));
-        assert!(error(b"\xfe\xed\xfe\xed\0\0\0\x02").contains("Java keystore"));
+    }
+
+    #[test]
+    fn an_unusual_space_is_named_only_on_the_line_of_the_error() {
+        let text = "# \u{3000}\na b\nc\u{a0}d";
+        assert_eq!(space_hint(text, 7), "");
+        assert!(space_hint(text, text.len()).contains("U+00A0"));
     }
 }

@@ -9,6 +9,7 @@ pub mod exit;
 pub mod failure;
 pub(crate) mod help;
 pub(crate) mod hint;
+pub(crate) mod input;
 pub(crate) mod kafka_identity;
 pub mod output;
 pub(crate) mod position;

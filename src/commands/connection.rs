@@ -9,7 +9,6 @@ use crate::cli::output::Output;
 use crate::cli::{hint, probe, wait};
 use clap::Args;
 use client::{Client, Security, address};
-use protocol::text::Syntax;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -79,8 +78,8 @@ fn read_user(path: &Path) -> Result<(String, String), Failure> {
     }
     // A password may resemble any syntax, but no user name contains these characters.
     let name = text.split(':').next().unwrap_or_default();
-    if let Some(syntax) = Syntax::guess(&text).filter(|_| name.contains(['=', '\n'])) {
-        return Err(invalid(&format!(", but it looks like {syntax}")));
+    if name.contains(['=', '\n']) {
+        return Err(invalid(", but it has settings or other text before the name"));
     }
     Security::parse_credentials(&text).ok_or_else(|| invalid(""))
 }

@@ -91,8 +91,9 @@ impl Contexts {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
             text => text.map_err(|error| Failure::file(path, &error))?,
         };
-        toml::from_str(&protocol::text::normalize_toml_spaces(&text)).map_err(|error| {
-            Failure::new(Exit::Failed, format!("{}: {}", path.display(), error.message()))
+        toml::from_str(&text).map_err(|error| {
+            let hint = protocol::text::space_hint(&text, error.span().map_or(0, |span| span.start));
+            Failure::new(Exit::Failed, format!("{}: {}{hint}", path.display(), error.message()))
         })
     }
 
@@ -258,7 +259,7 @@ mod tests {
         assert!(read.lookup("test").unwrap_err().message.contains("\"test\""));
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         fs::write(&path, fs::read_to_string(&path).unwrap().replace(' ', "\u{a0}")).unwrap();
-        assert_eq!(Contexts::read_from(&path).unwrap().current(), Some(&context));
+        assert!(Contexts::read_from(&path).unwrap_err().message.contains("U+00A0"));
         fs::write(&path, "contexts = 7").unwrap();
         assert!(Contexts::read_from(&path).unwrap_err().message.contains("contexts.toml"));
     }

@@ -58,13 +58,14 @@ impl SetArgs {
     fn password(&self, output: &Output) -> Result<Option<String>, Failure> {
         let Some(path) = &self.password_file else { return Ok(None) };
         let failure = |error| Failure::file(path, &error);
-        let bytes = protocol::text::read_bytes_or_stdin(path).map_err(failure)?;
-        let password = protocol::text::decode_secret(&bytes).map_err(failure)?;
+        let bytes = crate::cli::input::read_bytes(path).map_err(failure)?;
+        let password =
+            protocol::text::decode_secret(&bytes).map_err(|error| failure(error.into()))?;
         // An application that reads the same file without decoding it would send a different
         // password.
         if !bytes.starts_with(password.as_bytes()) {
             output.warn(format!(
-                "{} has a byte order mark or is UTF-16; the password is its text without the mark, so a client \
+                "{} has a byte order mark; the password is its text without the mark, so a client \
                  that sends the bytes of this file cannot log in",
                 path.display()
             ));

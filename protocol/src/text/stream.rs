@@ -4,12 +4,10 @@
 //! the input needs. No conversion waits for more input while it has output, so a line from a pipe
 //! is available as soon as it arrives.
 
-use super::binary::GZIP_SIGNATURE;
-use super::{Encoding, invalid};
-use encoding_rs::DecoderResult;
+use encoding_rs::{DecoderResult, Encoding, UTF_8};
 use flate2::read::MultiGzDecoder;
 use std::fs::File;
-use std::io::{self, Cursor, Read};
+use std::io::{self, BufRead as _, Cursor, Read};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,6 +15,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The size of one read, and the amount of input after which [`Stream::peek`] stops waiting for its
 /// condition.
 pub const PEEK_BYTES_MAX: usize = 1 << 20;
+
+/// The first bytes of a gzip member that uses DEFLATE, the only defined method (RFC 1952 §2.3).
+const GZIP_SIGNATURE: &[u8] = b"\x1f\x8b\x08";
 
 /// A file or standard input.
 pub struct Source {
@@ -105,26 +106,26 @@ impl Stream {
     /// Decompresses the input if it is in gzip format. A read fails if the data is truncated or
     /// corrupt.
     pub fn decompress(mut self) -> io::Result<Self> {
-        Ok(if self.starts_with(GZIP_SIGNATURE)? {
+        let start =
+            self.peek(|it| it.len() >= GZIP_SIGNATURE.len() || !GZIP_SIGNATURE.starts_with(it))?;
+        Ok(if start.starts_with(GZIP_SIGNATURE) {
             Self::new(Gunzip(MultiGzDecoder::new(self)))
         } else {
             self
         })
     }
 
-    /// Converts the input to UTF-8 without a byte order mark. The encoding that the input
-    /// [reveals](Encoding::detect) takes precedence over `declared`. UTF-8 and input of unknown
-    /// encoding are not validated.
-    pub fn decode(mut self, declared: Option<Encoding>) -> io::Result<Self> {
-        let encoding = Encoding::detect(self.peek_line()?).or(declared);
-        let Some(encoding) = encoding.filter(|encoding| !encoding.is_utf8()) else {
-            let mark = "\u{feff}".as_bytes();
-            if self.starts_with(mark)? {
-                self.read_exact(&mut vec![0; mark.len()])?;
-            }
+    /// Converts the input to UTF-8 without a byte order mark. A mark takes precedence over
+    /// `declared`. UTF-8 is not validated.
+    pub fn decode(mut self, declared: Option<&'static Encoding>) -> io::Result<Self> {
+        let start = self.peek(|it| it.len() >= 3 || it.iter().any(u8::is_ascii))?;
+        let (encoding, mark_len) =
+            Encoding::for_bom(start).unwrap_or((declared.unwrap_or(UTF_8), 0));
+        self.read_exact(&mut vec![0; mark_len])?;
+        if encoding == UTF_8 {
             return Ok(self);
-        };
-        let mut decoder = encoding.0.new_decoder_with_bom_removal();
+        }
+        let mut decoder = encoding.new_decoder_without_bom_handling();
         Ok(self.convert(move |input, output| {
             let capacity = decoder.max_utf8_buffer_length_without_replacement(input.len());
             output.resize(capacity.expect("one read cannot overflow a usize"), 0);
@@ -132,30 +133,25 @@ impl Stream {
                 decoder.decode_to_utf8_without_replacement(input, output, input.is_empty());
             output.truncate(written);
             (result != DecoderResult::InputEmpty)
-                .then(|| format!("the input is not valid {encoding}"))
+                .then(|| format!("the input is not valid {}", encoding.name()))
         }))
     }
 
-    /// Converts line endings to LF if the input is text whose lines end with CR alone, as Excel for
-    /// Mac writes it. Input with a line feed in its first [`PEEK_BYTES_MAX`] bytes is not changed,
-    /// and neither is binary data.
-    pub fn convert_carriage_returns(mut self) -> io::Result<Self> {
-        let start = self.peek_line()?;
-        let is_text = |byte: &u8| !byte.is_ascii_control() || matches!(byte, b'\t' | b'\r');
-        if !start.contains(&b'\r') || !start.iter().all(is_text) {
-            return Ok(self);
-        }
-        let mut previous = 0;
-        Ok(self.convert(move |input, output| {
-            for &byte in input {
-                match (std::mem::replace(&mut previous, byte), byte) {
-                    (b'\r', b'\n') => {}
-                    (_, b'\r') => output.push(b'\n'),
-                    _ => output.push(byte),
+    /// Converts each CR that is not part of a CRLF to LF. A CR waits for the byte after it.
+    pub fn convert_carriage_returns(self) -> Self {
+        let mut is_held = false;
+        self.convert(move |mut input, output| {
+            loop {
+                if is_held {
+                    output.push(if input.starts_with(b"\n") { b'\r' } else { b'\n' });
+                }
+                input.read_until(b'\r', output).expect("a slice can be read");
+                is_held = output.pop_if(|byte| *byte == b'\r').is_some();
+                if input.is_empty() {
+                    return None;
                 }
             }
-            None
-        }))
+        })
     }
 
     /// Passes the input through `convert`, which receives the bytes of each read and fills an empty
@@ -168,12 +164,6 @@ impl Stream {
         let input = vec![0; PEEK_BYTES_MAX];
         let output = Cursor::default();
         Self::new(Converted { source: self, convert, input, output, end: None })
-    }
-
-    /// Returns whether the input starts with `prefix`. Waits only while that is undecided.
-    fn starts_with(&mut self, prefix: &[u8]) -> io::Result<bool> {
-        let start = self.peek(|start| start.len() >= prefix.len() || !prefix.starts_with(start))?;
-        Ok(start.starts_with(prefix))
     }
 }
 
@@ -232,6 +222,10 @@ impl<F: FnMut(&[u8], &mut Vec<u8>) -> Option<String>> Read for Converted<F> {
     }
 }
 
+fn invalid(message: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message.into())
+}
+
 /// Reads once, unless a signal interrupts the read, and returns the filled part of `buffer`.
 fn read_some<'a>(reader: &mut impl Read, buffer: &'a mut [u8]) -> io::Result<&'a [u8]> {
     loop {
@@ -260,14 +254,10 @@ mod tests {
     }
 
     fn text(bytes: &[u8], declared: Option<&str>) -> io::Result<Vec<u8>> {
-        let declared = declared.map(|label| label.parse().unwrap());
+        let declared = declared.map(|label| Encoding::for_label(label.as_bytes()).unwrap());
         let stream = Stream::new(Trickle(Cursor::new(bytes.to_vec())));
         let mut text = Vec::new();
-        stream
-            .decompress()?
-            .decode(declared)?
-            .convert_carriage_returns()?
-            .read_to_end(&mut text)?;
+        stream.decompress()?.decode(declared)?.convert_carriage_returns().read_to_end(&mut text)?;
         Ok(text)
     }
 
@@ -289,9 +279,8 @@ mod tests {
     }
 
     #[test]
-    fn binary_data_and_carriage_returns_within_lines_are_not_changed() {
-        for bytes in [&b""[..], b"\x1f", b"\x1f\x8b\x07", b"\xef\xbb", b"\0\x01\r\xff", b"a\rb\r\n"]
-        {
+    fn the_start_of_a_signature_or_mark_is_data() {
+        for bytes in [&b""[..], b"\x1f", b"\x1f\x8b\x07", b"\xef\xbb", b"a\r\n"] {
             assert_eq!(text(bytes, None).unwrap(), bytes);
         }
     }

@@ -109,7 +109,7 @@ fn find_with(
 fn editor_trace(text: &[u8]) -> Option<&'static str> {
     if protocol::text::has_byte_order_mark(text) {
         Some("starts with a byte order mark")
-    } else if protocol::text::Encoding::detect(text).is_some() {
+    } else if [0, 1].iter().any(|at| text.iter().skip(*at).step_by(2).all(|byte| *byte == 0)) {
         Some("is encoded as UTF-16")
     } else if text.is_ascii() && text.contains(&b'\r') {
         Some("has a carriage return between its lines")

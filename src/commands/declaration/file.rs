@@ -3,31 +3,33 @@
 use super::Desired;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use protocol::text::Syntax;
+use crate::cli::input;
+use protocol::text::space_hint;
 use std::path::Path;
 
 /// Reads a declaration from a file, or from standard input if `path` is `-`.
 pub(super) fn read(path: &Path) -> Result<Desired, Failure> {
-    let text = protocol::text::read_or_stdin(path).map_err(|error| Failure::file(path, &error))?;
+    let text = input::read(path).map_err(|error| Failure::file(path, &error))?;
     parse(&text).map_err(|reason| {
         Failure::new(Exit::Usage, format!("{}: {}", path.display(), reason.trim_end()))
-            .hint("`ottla cluster export` prints a file in the expected format")
+            .hint("`ottla cluster export` prints a file in the expected format, TOML or JSON")
     })
 }
 
 fn parse(text: &str) -> Result<Desired, String> {
-    let text = &protocol::text::normalize_toml_spaces(text);
     if text.trim_start().starts_with('{') {
-        return serde_json::from_str(text).map_err(|error| error.to_string());
+        return serde_json::from_str(text).map_err(|error| {
+            let before = text.split_inclusive('\n').take(error.line().saturating_sub(1));
+            format!("{error}{}", space_hint(text, before.map(str::len).sum()))
+        });
     }
-    toml::from_str(text).map_err(|error: toml::de::Error| match Syntax::guess(text) {
-        None if is_in_dotted_header(text, &error) => {
-            format!(
-                "{error}write a name that contains a dot in quotes, as in [topics.\"orders.v1\"]"
-            )
-        }
-        None | Some(Syntax::Json) => error.to_string(),
-        Some(syntax) => format!("the file looks like {syntax}, but must be TOML or JSON"),
+    toml::from_str(text).map_err(|error: toml::de::Error| {
+        let hint = if is_in_dotted_header(text, &error) {
+            "; write a name that contains a dot in quotes, as in [topics.\"orders.v1\"]".to_owned()
+        } else {
+            space_hint(text, error.span().map_or(0, |span| span.start))
+        };
+        format!("{}{hint}", error.to_string().trim_end())
     })
 }
 
@@ -106,8 +108,10 @@ mod tests {
             ("[[access_rules]]\npattern_type = 'PREFIXED'", "unknown field `pattern_type`"),
             (r#"{"access_rules":[{"resource":"queue"}]}"#, "`transactional-id`"),
             ("[topics.orders.v1]\npartitions = 1", "in quotes"),
-            ("topics:\n  orders:\n    partitions: 1", "YAML"),
-            ("num.partitions=3", "Java properties"),
+            ("topics:\n  orders:\n    partitions: 1", "TOML parse error at line 1"),
+            ("num.partitions=3", "unknown field `num`"),
+            ("[topics.a]\npartitions\u{a0}= 3", "U+00A0"),
+            ("{\n\u{a0}\"topics\": {}}", "U+00A0"),
         ] {
             let error = parse(text).unwrap_err();
             assert!(error.contains(expected), "{text}: {error}");

@@ -2,8 +2,8 @@
 
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
+use crate::cli::input;
 use client::MovePlan;
-use protocol::text::Syntax;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,7 +15,7 @@ const SELECTORS: [&str; 3] = ["partitions", "away_from", "replication_factor"];
 
 /// Reads a plan from a file, or from standard input if `path` is `-`.
 pub(super) fn read(path: &Path) -> Result<MovePlan, Failure> {
-    let text = protocol::text::read_or_stdin(path).map_err(|error| Failure::file(path, &error))?;
+    let text = input::read(path).map_err(|error| Failure::file(path, &error))?;
     parse(&text).map_err(|reason| {
         Failure::new(Exit::Usage, format!("{}: {reason}", path.display())).hint(EXAMPLE)
     })
@@ -51,11 +51,10 @@ fn syntax_error(text: &str, error: &serde_json::Error) -> String {
                 \"Proposed partition reassignment configuration\""
             .to_owned();
     }
-    match Syntax::guess(text) {
-        None if text.trim().is_empty() => "the file is empty".to_owned(),
-        None | Some(Syntax::Json) => format!("the file is not valid JSON: {error}"),
-        Some(syntax) => format!("the file looks like {syntax}, but must be JSON"),
+    if text.trim().is_empty() {
+        return "the file is empty".to_owned();
     }
+    format!("the file is not valid JSON: {error}")
 }
 
 #[cfg(test)]
@@ -83,7 +82,7 @@ mod tests {
             (r#"{"partitions":[],"partitions":[]}"#, "duplicate field"),
             (r#"{"version":2,"partitions":[]}"#, "version 2"),
             ("Current\n{}\nProposed partition reassignment configuration\n{}", "keep only"),
-            ("partitions:\n  - topic: t", "YAML"),
+            ("partitions:\n  - topic: t", "not valid JSON"),
             ("\n", "empty"),
         ] {
             let error = parse(text).unwrap_err();

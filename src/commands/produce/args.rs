@@ -12,9 +12,9 @@ use crate::cli::position::{self, PartitionChoice};
 use crate::cli::{duration, escapes, size};
 use crate::commands::topic;
 use clap::{Args, ValueEnum};
+use encoding_rs::Encoding;
 use protocol::TopicName;
 use protocol::batch::Compression;
-use protocol::text::Encoding;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -54,8 +54,8 @@ pub(crate) struct ProduceArgs {
     input: Option<InputArg>,
     /// The character encoding of the input, such as utf-16 or windows-1252; records are sent as
     /// UTF-8
-    #[arg(long, value_name = "NAME")]
-    pub(super) encoding: Option<Encoding>,
+    #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
+    pub(super) encoding: Option<&'static Encoding>,
     #[command(flatten)]
     keying: KeyingArgs,
     #[command(flatten)]
@@ -295,6 +295,12 @@ impl ProduceArgs {
 
 fn usage(message: impl Into<String>) -> Failure {
     Failure::new(Exit::Usage, message)
+}
+
+/// Parses a label of the WHATWG Encoding Standard.
+fn parse_encoding(label: &str) -> Result<&'static Encoding, &'static str> {
+    Encoding::for_label_no_replacement(label.as_bytes())
+        .ok_or("expected an encoding, such as utf-8, utf-16 or windows-1252")
 }
 
 fn parse_separator(text: &str) -> Result<String, String> {

@@ -47,7 +47,7 @@ impl SchemaFileArgs {
                 .hint("pass --type avro, --type protobuf or --type json")
         })?;
         let path = self.file.clone();
-        let read = tokio::task::spawn_blocking(move || protocol::text::read_or_stdin(&path)).await;
+        let read = tokio::task::spawn_blocking(move || crate::cli::input::read(&path)).await;
         let schema = read
             .unwrap_or_else(|error| Err(error.into()))
             .map_err(|error| Failure::file(name, &error))?;

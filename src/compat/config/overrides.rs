@@ -65,7 +65,6 @@ overrides! {
 impl Overrides {
     /// Parses the text of a configuration file. Errors name the key.
     pub fn from_toml(path: &Path, text: &str) -> Result<Self, ConfigError> {
-        let text = &protocol::text::normalize_toml_spaces(text);
         let file = SettingsFile::read(path, text)?;
         let invalid =
             |error: &dyn std::fmt::Display| ConfigError(format!("{}: {error}", path.display()));

@@ -65,11 +65,13 @@ impl Topic {
 fn produce_reads_every_format_however_it_was_saved() {
     let mut topic = Topic { demo: start_node(), seen_bytes: 0 };
     topic.assert_stores("", [gzip("a\nb"), gzip("c\nd\n")].concat(), "=a\n=bc\n=d\n");
-    topic.assert_stores("", "a\rb\rc\r", "=a\n=b\n=c\n");
+    topic.assert_stores("", "a\rb\r\nc\n", "=a\n=b\n=c\n");
     topic.assert_stores("-K :", "k:v\r\n\r\n", "k=v\n");
-    topic.assert_stores("--encoding utf-16", &saved_forms("é\nb\n")[1], "=é\n=b\n");
-    topic.assert_stores("", b"\0\xff\r\x80\n\x1f\x8b\x08\n", b"=\0\xff\r\x80\n=\x1f\x8b\x08\n");
-    topic.assert_stores("--input binary", b"\x1f\x8b\x08\r\n", b"=\x1f\x8b\x08\r\n");
+    topic.assert_stores("--encoding utf-16", b"\xe9\0\n\0b\0", "=é\n=b\n");
+    topic.assert_stores("--input binary", b"\x1f\x8b\x08\0\r\n", b"=\x1f\x8b\x08\0\r\n");
+    let (code, notes, records) = topic.produce_file("", b"a\ncaf\xe9\n");
+    assert_eq!((code, &records[..]), (0, &b"=a\n=caf\xe9\n"[..]));
+    assert!(notes.contains("line 2 is not valid UTF-8"), "{notes}");
 
     let array =
         "[\n  {\"id\": \"1\", \"name\": \"Zoë\"},\n  {\"id\": \"2\", \"name\": \"a;b\"}\n]\n";
@@ -80,6 +82,7 @@ fn produce_reads_every_format_however_it_was_saved() {
             topic.assert_stores(flags, content, keyed);
         }
     }
+    topic.assert_stores("--input csv --key-field id", table.replacen('\n', "\r", 2), keyed);
     let ansi = b"id;name\r\n1;Zo\xeb\r\n2;\"a;b\"\r\n";
     topic.assert_stores("--input csv --key-field id --encoding windows-1252", ansi, keyed);
     topic.assert_stores("--input csv --null-marker -", "a,b\n-,\n", "={\"a\":null,\"b\":\"\"}\n");
@@ -105,10 +108,8 @@ fn produce_reads_every_format_however_it_was_saved() {
     let compressed = gzip("a\nb\nc");
     for (flags, content, stored, expected) in [
         ("", &compressed[..compressed.len() - 4], "=a\n=b\n", "gzip data is truncated"),
-        ("", &zstd::encode_all(&b"a\n"[..], 1).unwrap(), "", "`zstd -dc`"),
-        ("", b"PAR1\x15\x04\n", "", "Parquet"),
-        ("", b"Obj\x01\x04\n", "", "Avro"),
-        ("--input csv", b"PK\x03\x04\x14\0", "", ".xlsx"),
+        ("", &zstd::encode_all(&b"a\n"[..], 1).unwrap(), "", "the input is binary"),
+        ("--input csv", b"PK\x03\x04\x14\0", "", "save a spreadsheet as CSV"),
         ("--input csv", ansi, "", "windows-1252"),
         ("--input csv --key-field key", table.as_bytes(), "", "the columns are id, name"),
         ("--input csv --key-field id", b"ID,Id\n1,2\n", "", r#"could be "ID" or "Id""#),
@@ -280,7 +281,7 @@ fn a_declaration_with_defaults_for_topics_changes_nothing_the_second_time() {
 fn a_declaration_uses_default_counts_only_for_new_topics() {
     let demo = start_node();
     for file in [
-        "[topics.a]\npartitions\u{a0}=\u{a0}3",
+        "[topics.a]\npartitions = 3",
         "[topics.b]\n[settings]\nnew-topic-partitions = 2",
         "[topics.a]\n[topics.c]\n[topics.t]\n[offsets.g.c]\n1 = 0",
     ] {
@@ -394,12 +395,14 @@ fn settings_and_contexts_are_read_however_they_were_saved() {
         assert_eq!(check(&content), (Some(0), "the settings are valid\n".to_owned()));
     }
     for (content, expected) in [
-        ("node.id=1\nlog.dirs=/data\n", "server.properties"),
-        ("log.retention.hours=168\n", "server.properties"),
-        ("node-id: 1\n", "YAML"),
+        ("node.id=1\nlog.dirs=/data\n", "c:2: not valid TOML"),
+        ("log.retention.hours=168\n", "unknown key \"log\""),
+        ("node-id: 1\n", "c:1: not valid TOML"),
+        ("node-id\u{a0}= 1\n", "U+00A0"),
+        ("#\0\n\0", "UTF-16 without a byte order mark"),
     ] {
         let (code, error) = check(content.as_bytes());
-        assert!(code == Some(2) && error.contains(expected) && error.contains("TOML"), "{error}");
+        assert!(code != Some(0) && error.contains(expected), "{error}");
     }
     for content in saved_forms("[contexts.prod]\nserver = [\"a.example:8080\"]\n") {
         let (code, listed) = ottla(&["context", "list"], "ottla/contexts.toml", &content);

@@ -43,14 +43,16 @@ fn produce_reads_the_same_lines_from_any_editors_file_format() {
     }
     demo.stdout_of(&["topic", "create", "wide"]);
     let file = demo.data.path().join("utf16.txt");
-    for text in [utf16("\u{feff}ab\ncd\n"), utf16("ab\ncd\n")] {
-        std::fs::write(&file, text).unwrap();
-        let output = demo.run(&["produce", "wide", file.to_str().unwrap()]);
-        let stderr = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(1), "{stderr}");
-        assert!(stderr.contains("line 1 is UTF-16"), "{stderr}");
-    }
-    assert!(consume_values(&demo, "wide").is_empty());
+    let produce = |text| {
+        std::fs::write(&file, utf16(text)).unwrap();
+        demo.run(&["produce", "wide", file.to_str().unwrap()])
+    };
+    let output = produce("ab\ncd\n");
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{stderr}");
+    assert!(stderr.contains("UTF-16 without a byte order mark"), "{stderr}");
+    assert!(produce("\u{feff}é\r\nb\r\n").status.success());
+    assert_eq!(consume_values(&demo, "wide"), ["é", "b"]);
 }
 
 #[test]

@@ -17,6 +17,7 @@ const EXEMPT_SOURCES: &[(&str, &str)] = &[
     ("server/core/src/process", "the kernel's statistics"),
     ("server/core/src/security/folder/files.rs", "nothing; it syncs a directory"),
     ("src/chaos/supervisor.rs", "the kernel's table of processes"),
+    ("src/cli/input.rs", "standard input, which it passes to `protocol::text`"),
     ("src/cli/output.rs", "the answer to a prompt"),
     ("src/commands/demo/child.rs", "the log of a node"),
     ("src/commands/demo/peer_proxy/socket_owner.rs", "the kernel's table of connections"),
@@ -41,9 +42,7 @@ fn files_from_users_are_read_only_through_one_module() {
         for (line, text) in source.code() {
             uses += usize::from(text.contains("protocol::text::read"));
             let has = |needle: &&str| text.contains(needle);
-            let is_exempt = EXEMPT_LINES.iter().any(has)
-                || text.contains("protocol::text::")
-                || (path, text.trim()) == PARENT_WATCH;
+            let is_exempt = EXEMPT_LINES.iter().any(has) || (path, text.trim()) == PARENT_WATCH;
             if DIRECT_READS.iter().any(has) && !is_exempt {
                 violations.push(format!("{path}:{line}: {}", text.trim()));
             }

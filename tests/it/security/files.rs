@@ -74,7 +74,7 @@ async fn credentials_and_certificates_are_read_however_they_were_saved() {
     let properties = dir.join("client.properties");
     fs::write(&der, b"\x30\x82\x01\x0a").unwrap();
     fs::write(&properties, "bootstrap.servers=a:9092\nsasl.mechanism=PLAIN\n").unwrap();
-    for (file, expected) in [(der, "DER"), (properties, "Java properties")] {
+    for (file, expected) in [(der, "DER"), (properties, "it has settings")] {
         let (is_accepted, error) = log_in(&file).await;
         assert!(!is_accepted && error.contains(expected), "{error}");
     }

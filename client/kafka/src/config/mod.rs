@@ -65,7 +65,7 @@ impl Config {
     /// Parses a `client.properties` file, and loads the certificates and keys that it names.
     pub fn read(path: &Path) -> Result<Self, Error> {
         let text = protocol::text::read_bytes(path)
-            .and_then(|bytes| properties::decode(&bytes))
+            .and_then(|bytes| Ok(properties::decode(&bytes)?))
             .map_err(|error| Error::config(format!("cannot read {}: {error}", path.display())))?;
         Self::parse(&text).map_err(|error| error.about(path.display()))
     }

@@ -78,7 +78,7 @@ fn load(setting: &Setting, purpose: Purpose) -> Result<String, Error> {
     })?;
     match Format::detect(&bytes) {
         Some(format) => Err(format.refusal(setting, purpose)),
-        None => protocol::text::decode_pem(&bytes).map_err(unreadable),
+        None => protocol::text::decode_pem(&bytes).map_err(|error| unreadable(error.into())),
     }
 }
 

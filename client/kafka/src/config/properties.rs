@@ -4,10 +4,10 @@
 //! A value is checked only when it is used, so that an unrelated setting cannot cause an error.
 
 use crate::Error;
-use protocol::text::{BinaryFormat, Encoding};
+use protocol::text;
 use std::cell::Cell;
 use std::collections::HashMap;
-use std::{fmt, io};
+use std::fmt;
 
 /// The keys of librdkafka, whose values have no escapes and no continuation lines. Inline PEM is
 /// not listed: it has no backslashes of its own, so users may fold it.
@@ -39,15 +39,15 @@ pub(super) struct Setting {
     pub(super) value: String,
 }
 
-/// Decodes UTF-8 or UTF-16, and otherwise Latin-1, which is Java's encoding for these files.
-pub(super) fn decode(bytes: &[u8]) -> io::Result<String> {
-    protocol::text::decode(bytes).or_else(|error| {
-        let is_binary = BinaryFormat::detect(bytes).is_some() || bytes.contains(&0);
-        if is_binary || Encoding::detect(bytes).is_some() {
-            return Err(error);
+/// Decodes a file. Without a byte order mark, what is not UTF-8 is Latin-1, which is Java's
+/// encoding for these files.
+pub(super) fn decode(bytes: &[u8]) -> Result<String, text::Error> {
+    match text::decode(bytes) {
+        Err(text::Error::Malformed { .. }) if !text::has_byte_order_mark(bytes) => {
+            text::decode(bytes.iter().copied().map(char::from).collect::<String>().as_bytes())
         }
-        protocol::text::decode(bytes.iter().copied().map(char::from).collect::<String>().as_bytes())
-    })
+        decoded => decoded,
+    }
 }
 
 impl Properties {

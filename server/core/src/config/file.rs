@@ -2,10 +2,11 @@
 
 use super::{ConfigError, NAME, flags, nearest};
 use clap::Command;
-use protocol::text::Syntax;
 use std::collections::BTreeMap;
 use std::path::Path;
 use toml::{Spanned, Value};
+
+const FORMAT_HINT: &str = "`ottla generate config` prints a TOML file with every key";
 
 /// The settings in a configuration file. They replace the defaults, so flags and environment
 /// variables override them.
@@ -16,19 +17,13 @@ impl SettingsFile {
     /// Parses a configuration file. Errors for unknown keys and invalid values include the line
     /// number.
     pub fn read(path: &Path, text: &str) -> Result<Self, ConfigError> {
-        let text = &protocol::text::normalize_toml_spaces(text);
         let error_at = |byte: usize, reason: &str| {
-            let place = format!("{}:{}", path.display(), line_of(text, byte));
-            ConfigError(match Syntax::guess(text) {
-                Some(syntax) => format!(
-                    "{place}: the file looks like {syntax}, but must be TOML with the flags of `ottla server` \
-                     as its keys; `ottla generate config` prints such a file ({reason})"
-                ),
-                None => format!("{place}: {reason}"),
-            })
+            ConfigError(format!("{}:{}: {reason}", path.display(), line_of(text, byte)))
         };
         let table: BTreeMap<String, Spanned<Value>> = toml::from_str(text).map_err(|error| {
-            error_at(error.span().map_or(0, |span| span.start), error.message())
+            let byte = error.span().map_or(0, |span| span.start);
+            let hint = protocol::text::space_hint(text, byte);
+            error_at(byte, &format!("not valid TOML: {}{hint}; {FORMAT_HINT}", error.message()))
         })?;
         let mut settings = BTreeMap::new();
         for (key, value) in table {
@@ -73,9 +68,9 @@ fn check(key: &str, args: &[String]) -> Result<(), String> {
     let command = flags();
     let keys = || command.get_arguments().filter_map(|flag| flag.get_long());
     if !keys().any(|known| known == key) {
-        let suggestion =
-            nearest(key, keys()).map(|suggestion| format!("; did you mean {suggestion:?}?"));
-        return Err(format!("unknown key {key:?}{}", suggestion.unwrap_or_default()));
+        let hint = nearest(key, keys())
+            .map_or_else(|| FORMAT_HINT.to_owned(), |near| format!("did you mean {near:?}?"));
+        return Err(format!("unknown key {key:?}; {hint}"));
     }
     let arguments = args.iter().map(|value| format!("--{key}={value}"));
     let parsed =
@@ -106,9 +101,10 @@ mod tests {
     }
 
     #[test]
-    fn a_no_break_space_is_kept_only_in_a_string() {
-        assert_eq!(read("data\u{a0}=\u{a0}'a\u{a0}b'").unwrap().0["data"], ["a\u{a0}b"]);
-        assert!(read_error("\u{a0}\u{a0}\u{a0}\nx=1\n").starts_with("ottla.toml:2:"));
+    fn a_no_break_space_is_kept_in_a_string_and_named_elsewhere() {
+        assert_eq!(read("data = 'a\u{a0}b'").unwrap().0["data"], ["a\u{a0}b"]);
+        let error = read_error("\ndata\u{a0}= 'a'\n");
+        assert!(error.starts_with("ottla.toml:2:") && error.contains("U+00A0"), "{error}");
     }
 
     #[test]

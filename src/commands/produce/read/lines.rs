@@ -23,6 +23,7 @@ pub(super) fn read(stream: Stream, content: Content, sink: &Sink) -> Result<(), 
     let mut reader = BufReader::with_capacity(PEEK_BYTES_MAX, sink.feed(stream));
     let limit = u64::try_from(ITEM_BYTES_MAX + 1).expect("a usize fits in a u64");
     let mut buffer = Vec::new();
+    let mut checks_utf8 = content == Content::Text;
     for number in 1.. {
         buffer.clear();
         let read = reader.by_ref().take(limit).read_until(b'\n', &mut buffer);
@@ -46,6 +47,12 @@ pub(super) fn read(stream: Stream, content: Content, sink: &Sink) -> Result<(), 
         }
         if number == 1 && content == Content::Text && json::is_array(line) {
             sink.note(format!("line 1 is a JSON array, which is one record; {ARRAY_HINT}"));
+        }
+        if checks_utf8 && str::from_utf8(line).is_err() {
+            checks_utf8 = false;
+            sink.note(format!(
+                "line {number} is not valid UTF-8; such lines were sent unchanged, and --encoding converts them"
+            ));
         }
         sink.push(number, line)?;
     }
@@ -79,6 +86,8 @@ mod tests {
             &["one\n", "\n", "two\n", "x", "\n"],
             &["\u{feff}one\r", "\n\r\ntwo\r\nx\r"],
             &["one\r", "\rtwo\rx\r"],
+            &["one\r\rtwo\rx\n"],
+            &["one\n\r\ntwo\r", "x\r\n"],
         ] {
             assert_eq!(lines(parts, Framing::Detect), ["one", "", "two", "x"], "{parts:?}");
         }
@@ -86,13 +95,11 @@ mod tests {
     }
 
     #[test]
-    fn only_leading_marks_and_a_trailing_carriage_return_are_removed() {
-        let text = ["\u{feff}a\r\n\u{feff}a\rb\na\0b\0"];
-        assert_eq!(lines(&text, Framing::Detect), ["a", "a\rb", "a\0b\0"]);
+    fn only_leading_marks_and_line_endings_are_removed() {
+        let text = ["\u{feff}a\r\n\u{feff}a\rb\n\x01"];
+        assert_eq!(lines(&text, Framing::Detect), ["a", "a", "b", "\x01"]);
         assert_eq!(lines(&["a\u{feff}\n\u{feff}"], Framing::Text), ["a\u{feff}"]);
-        assert_eq!(lines(&text, Framing::Binary), ["\u{feff}a\r", "\u{feff}a\rb", "a\0b\0"]);
-        assert_eq!(lines(&["\0a\0"], Framing::Detect), ["\0a\0"], "binary data is not UTF-16");
-        assert_eq!(lines(&["\x01\r\x02"], Framing::Detect), ["\x01\r\x02"]);
+        assert_eq!(lines(&text, Framing::Binary), ["\u{feff}a\r", "\u{feff}a\rb", "\x01"]);
     }
 
     #[test]
@@ -105,8 +112,8 @@ mod tests {
     }
 
     #[test]
-    fn utf16_is_rejected_unless_its_conversion_is_requested() {
-        for line in [&b"\xff\xfea\0"[..], b"\xfe\xff\0a", b"a\0b\0", b"a\0b\0\r\0", b"\0a\0b\0"] {
+    fn input_with_a_nul_character_is_rejected_with_the_cause() {
+        for line in [&b"a\0b\0"[..], b"\0a\0b", b"\xff\xfe\0\0a\0\0\0", b"PAR1\n\x15\0"] {
             let (items, error) = read_all(line, Framing::Detect);
             assert!(items.is_empty() && error.contains("--encoding utf-16"), "{line:?}: {error}");
         }

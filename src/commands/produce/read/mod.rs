@@ -21,12 +21,12 @@ pub(super) use rows::CsvArgs;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::record::kcat;
+use encoding_rs::Encoding;
 use protocol::text::stream::{PEEK_BYTES_MAX, Source, Stream};
-use protocol::text::{BinaryFormat, Encoding};
 use std::cell::RefCell;
 use std::io::{self, Read};
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::mpsc;
@@ -36,6 +36,10 @@ const ITEM_BYTES_MAX: usize = 64 << 20;
 /// The size at which a chunk is handed over before the next read. Rows grow when they become JSON
 /// objects.
 const CHUNK_BYTES_MAX: usize = 4 * PEEK_BYTES_MAX;
+
+/// The length of the start of the input that may not have a NUL character, as in Git's test for
+/// binary files.
+const TEXT_CHECK_BYTES: usize = 8000;
 
 /// How the input is split into items.
 #[derive(Debug)]
@@ -112,7 +116,7 @@ impl Reader {
         source: Source,
         name: PathBuf,
         framing: Framing,
-        encoding: Option<Encoding>,
+        encoding: Option<&'static Encoding>,
     ) -> Result<Self, Failure> {
         let (sender, chunks) = mpsc::channel(1);
         let position = source.position();
@@ -157,7 +161,7 @@ impl Sink {
         self,
         source: impl Read + Send + 'static,
         framing: &Framing,
-        encoding: Option<Encoding>,
+        encoding: Option<&'static Encoding>,
     ) {
         let end = self.split(Stream::new(source), framing, encoding);
         // Sending fails only if the command has already stopped.
@@ -168,7 +172,7 @@ impl Sink {
         &self,
         stream: Stream,
         framing: &Framing,
-        encoding: Option<Encoding>,
+        encoding: Option<&'static Encoding>,
     ) -> Result<(), Failure> {
         let failure = |error| self.failure(&error);
         let mut stream = self.decode(stream, framing, encoding)?;
@@ -195,34 +199,26 @@ impl Sink {
         &self,
         stream: Stream,
         framing: &Framing,
-        encoding: Option<Encoding>,
+        encoding: Option<&'static Encoding>,
     ) -> Result<Stream, Failure> {
         if matches!(framing, Framing::Binary) {
             return Ok(stream);
         }
         let failure = |error| self.failure(&error);
-        let is_text = matches!(framing, Framing::Detect | Framing::Text);
-        let mut stream = stream.decompress().map_err(failure)?;
-        // Conversion waits for the first line ending. An array may have none, and in UTF-8 it needs
-        // no conversion.
-        let is_utf8_array = matches!(framing, Framing::JsonValues)
-            && encoding.is_none()
-            && matches!(
-                stream.peek(|start| start.len() >= 2).map_err(failure)?,
-                [b'[', 1..=255, ..]
-            );
-        if !is_utf8_array {
-            check_start(stream.peek_line().map_err(failure)?, &self.name, is_text, encoding)?;
-            let converted = stream.decode(encoding).and_then(Stream::convert_carriage_returns);
-            stream = converted.map_err(failure)?;
+        let decoded = stream.decompress().and_then(|stream| stream.decode(encoding));
+        let mut stream = decoded.map_err(failure)?.convert_carriage_returns();
+        // Find the wrong encoding before any record is sent, as far as the input has arrived.
+        let start = stream.peek(|start| !start.is_empty()).map_err(failure)?;
+        let line_at = |offset| 1 + count_lines(start.iter().take(offset));
+        if let Some(offset) = start.iter().take(TEXT_CHECK_BYTES).position(|byte| *byte == 0) {
+            return Err(not_text(line_at(offset)));
         }
-        if !is_text {
-            // Find the wrong encoding before any record is sent, as far as the input has arrived.
-            let start = stream.peek(|start| !start.is_empty()).map_err(failure)?;
-            let error = str::from_utf8(start).err().filter(|it| it.error_len().is_some());
-            if let Some(error) = error.filter(|_| !kcat::is_envelope(start)) {
-                return Err(not_utf8(1 + count_lines(start.iter().take(error.valid_up_to()))));
-            }
+        if !matches!(framing, Framing::Detect | Framing::Text)
+            && let Err(error) = str::from_utf8(start)
+            && error.error_len().is_some()
+            && !kcat::is_envelope(start)
+        {
+            return Err(not_utf8(line_at(error.valid_up_to())));
         }
         Ok(stream)
     }
@@ -279,33 +275,22 @@ impl Read for Feed<'_> {
     }
 }
 
-/// Rejects input in a binary format, and lines of text in UTF-16 unless an encoding was given.
-fn check_start(
-    start: &[u8],
-    source: &Path,
-    is_text: bool,
-    encoding: Option<Encoding>,
-) -> Result<(), Failure> {
-    if let Some(BinaryFormat { name, remedy }) = BinaryFormat::detect(start) {
-        let other = if is_text { "; --input binary sends its bytes unchanged" } else { "" };
-        return Err(
-            invalid(format!("{} is {name}", source.display())).hint(format!("{remedy}{other}"))
-        );
-    }
-    // Lines may be binary, so they are converted only on request.
-    if is_text && encoding.is_none() && Encoding::detect(start).is_some_and(|it| !it.is_utf8()) {
-        return Err(invalid("line 1 is UTF-16, not UTF-8")
-            .hint("pass --encoding utf-16 to convert it, or --input binary to send its bytes"));
-    }
-    Ok(())
-}
-
 fn count_lines<'a>(bytes: impl IntoIterator<Item = &'a u8>) -> u64 {
     bytes.into_iter().map(|byte| u64::from(*byte == b'\n')).sum()
 }
 
 fn invalid(message: impl Into<String>) -> Failure {
     Failure::new(Exit::Failed, message)
+}
+
+fn not_text(line: u64) -> Failure {
+    invalid(format!(
+        "line {line} has a NUL character, so the input is binary, UTF-32, or UTF-16 without a byte order mark"
+    ))
+    .hint(
+        "unpack an archive, save a spreadsheet as CSV, or pass --encoding utf-16le or utf-16be; --input binary \
+         sends the bytes unchanged",
+    )
 }
 
 fn not_utf8(line: u64) -> Failure {

@@ -596,7 +596,7 @@ mod tests {
             (b"a,b\nyes,2\n", "--types a=boolean", 0, "true or false"),
             (b"{\"a\":1,\"b\":2}\n", "", 0, "is JSON, not CSV"),
             (b"<html>\n", "", 0, "HTML"),
-            (b"PK\x03\x04", "", 0, ".xlsx"),
+            (b"PK\x03\x04\x14\0", "", 0, "save a spreadsheet as CSV"),
         ] {
             let (rows, error) = rows(bytes, flags);
             assert!(rows.len() == count && error.contains(expected), "{expected}: {error}");
