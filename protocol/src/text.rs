@@ -4,8 +4,6 @@
 //! A file is UTF-8, unless its byte order mark says that it is UTF-16. Nothing is guessed. Errors
 //! do not include the path of the file.
 
-pub mod stream;
-
 use encoding_rs::{Encoding, UTF_8};
 use std::fs::File;
 use std::io::{self, Read};

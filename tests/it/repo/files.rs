@@ -23,6 +23,7 @@ const EXEMPT_SOURCES: &[(&str, &str)] = &[
     ("src/commands/demo/peer_proxy/socket_owner.rs", "the kernel's table of connections"),
     ("src/commands/demo/plan.rs", "the state that the demo wrote"),
     ("src/commands/offline.rs", "a data directory"),
+    ("src/commands/produce/read/stream.rs", "records, which may not fit in memory"),
     ("src/commands/server/pod/volume.rs", "nothing; it syncs a directory"),
 ];
 

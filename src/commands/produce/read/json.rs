@@ -4,11 +4,11 @@
 //! Only one value is in memory at a time. It loses its whitespace, and keeps the order of its
 //! fields and the digits of its numbers.
 
+use super::stream::{PEEK_BYTES_MAX, Stream};
 use super::{ITEM_BYTES_MAX, Sink, Unit, invalid, marks, too_large};
 use crate::cli::failure::Failure;
 use crate::commands::produce::input;
 use protocol::canonical;
-use protocol::text::stream::{PEEK_BYTES_MAX, Stream};
 use serde::de::{self, IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize as _, Deserializer as _};
 use serde_json::Deserializer;

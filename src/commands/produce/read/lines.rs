@@ -1,9 +1,9 @@
 //! Splits the input into lines.
 
 use super::marks::MARK;
+use super::stream::{PEEK_BYTES_MAX, Stream};
 use super::{ITEM_BYTES_MAX, Sink, invalid, json, too_large};
 use crate::cli::failure::Failure;
-use protocol::text::stream::{PEEK_BYTES_MAX, Stream};
 use std::io::{BufRead as _, BufReader, Read as _};
 
 /// What the lines contain, which decides what is removed from them besides the line feed.

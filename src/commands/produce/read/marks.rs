@@ -37,7 +37,7 @@ impl MarkMatcher {
     }
 }
 
-/// Returns a conversion for [`Stream::convert`](protocol::text::stream::Stream::convert) that removes the
+/// Returns a conversion for [`Stream::convert`](super::stream::Stream::convert) that removes the
 /// marks outside of JSON strings.
 pub(super) fn remove_from_json() -> impl FnMut(&[u8], &mut Vec<u8>) -> Option<String> {
     let mut marks = MarkMatcher::default();

@@ -15,20 +15,22 @@ mod json;
 mod lines;
 mod marks;
 mod rows;
+mod stream;
 
 pub(super) use rows::CsvArgs;
+pub(super) use stream::Source;
 
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::record::kcat;
 use encoding_rs::Encoding;
-use protocol::text::stream::{PEEK_BYTES_MAX, Source, Stream};
 use std::cell::RefCell;
 use std::io::{self, Read};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use stream::{PEEK_BYTES_MAX, Stream};
 use tokio::sync::mpsc;
 
 /// The maximum size of a line, a JSON value or a CSV row. No topic accepts a record of this size.

@@ -5,13 +5,13 @@
 
 use super::dialect::{self, QuoteCheck, Quotes};
 use super::marks::MARK;
+use super::stream::{PEEK_BYTES_MAX, Stream};
 use super::{ITEM_BYTES_MAX, Sink, count_lines, invalid, json, not_utf8, too_large};
 use crate::cli::escapes;
 use crate::cli::failure::Failure;
 use clap::{Args, ValueEnum};
 use csv::{ByteRecord, ReaderBuilder, Terminator};
 use protocol::canonical;
-use protocol::text::stream::{PEEK_BYTES_MAX, Stream};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

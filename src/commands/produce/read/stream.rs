@@ -4,6 +4,7 @@
 //! the input needs. No conversion waits for more input while it has output, so a line from a pipe
 //! is available as soon as it arrives.
 
+use super::marks::MARK;
 use encoding_rs::{DecoderResult, Encoding, UTF_8};
 use flate2::read::MultiGzDecoder;
 use std::fs::File;
@@ -14,13 +15,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The size of one read, and the amount of input after which [`Stream::peek`] stops waiting for its
 /// condition.
-pub const PEEK_BYTES_MAX: usize = 1 << 20;
+pub(super) const PEEK_BYTES_MAX: usize = 1 << 20;
 
 /// The first bytes of a gzip member that uses DEFLATE, the only defined method (RFC 1952 §2.3).
 const GZIP_SIGNATURE: &[u8] = b"\x1f\x8b\x08";
 
 /// A file or standard input.
-pub struct Source {
+pub(in crate::commands::produce) struct Source {
     reader: Box<dyn Read + Send>,
     size: Option<u64>,
     position: Arc<AtomicU64>,
@@ -29,7 +30,7 @@ pub struct Source {
 
 impl Source {
     /// Opens the file at `path`, or standard input if `path` is `-`.
-    pub fn open(path: &Path) -> io::Result<Self> {
+    pub(in crate::commands::produce) fn open(path: &Path) -> io::Result<Self> {
         let (reader, size): (Box<dyn Read + Send>, _) = if path == Path::new("-") {
             (Box::new(io::stdin()), None)
         } else {
@@ -45,12 +46,12 @@ impl Source {
     }
 
     /// Returns the size in bytes, if the source is a regular file.
-    pub fn size(&self) -> Option<u64> {
+    pub(in crate::commands::produce) fn size(&self) -> Option<u64> {
         self.size
     }
 
     /// Returns a counter of the bytes that have been read.
-    pub fn position(&self) -> Arc<AtomicU64> {
+    pub(super) fn position(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.position)
     }
 }
@@ -69,20 +70,20 @@ impl Read for Source {
 }
 
 /// A reader with lookahead.
-pub struct Stream {
+pub(super) struct Stream {
     peeked: Cursor<Vec<u8>>,
     rest: Box<dyn Read + Send>,
 }
 
 impl Stream {
     /// Wraps a reader.
-    pub fn new(reader: impl Read + Send + 'static) -> Self {
+    pub(super) fn new(reader: impl Read + Send + 'static) -> Self {
         Self { peeked: Cursor::default(), rest: Box::new(reader) }
     }
 
     /// Returns the next bytes without consuming them. Reads until they satisfy `is_enough`, the
     /// input ends, or there are [`PEEK_BYTES_MAX`] of them.
-    pub fn peek(&mut self, is_enough: impl Fn(&[u8]) -> bool) -> io::Result<&[u8]> {
+    pub(super) fn peek(&mut self, is_enough: impl Fn(&[u8]) -> bool) -> io::Result<&[u8]> {
         let consumed = usize::try_from(self.peeked.position()).map_err(io::Error::other)?;
         self.peeked.set_position(0);
         let peeked = self.peeked.get_mut();
@@ -99,13 +100,13 @@ impl Stream {
     }
 
     /// [Peeks](Self::peek) until a line feed has arrived.
-    pub fn peek_line(&mut self) -> io::Result<&[u8]> {
+    pub(super) fn peek_line(&mut self) -> io::Result<&[u8]> {
         self.peek(|start| start.contains(&b'\n'))
     }
 
     /// Decompresses the input if it is in gzip format. A read fails if the data is truncated or
     /// corrupt.
-    pub fn decompress(mut self) -> io::Result<Self> {
+    pub(super) fn decompress(mut self) -> io::Result<Self> {
         let start =
             self.peek(|it| it.len() >= GZIP_SIGNATURE.len() || !GZIP_SIGNATURE.starts_with(it))?;
         Ok(if start.starts_with(GZIP_SIGNATURE) {
@@ -117,8 +118,8 @@ impl Stream {
 
     /// Converts the input to UTF-8 without a byte order mark. A mark takes precedence over
     /// `declared`. UTF-8 is not validated.
-    pub fn decode(mut self, declared: Option<&'static Encoding>) -> io::Result<Self> {
-        let start = self.peek(|it| it.len() >= 3 || it.iter().any(u8::is_ascii))?;
+    pub(super) fn decode(mut self, declared: Option<&'static Encoding>) -> io::Result<Self> {
+        let start = self.peek(|it| it.len() >= MARK.len() || it.iter().any(u8::is_ascii))?;
         let (encoding, mark_len) =
             Encoding::for_bom(start).unwrap_or((declared.unwrap_or(UTF_8), 0));
         self.read_exact(&mut vec![0; mark_len])?;
@@ -138,7 +139,7 @@ impl Stream {
     }
 
     /// Converts each CR that is not part of a CRLF to LF. A CR waits for the byte after it.
-    pub fn convert_carriage_returns(self) -> Self {
+    pub(super) fn convert_carriage_returns(self) -> Self {
         let mut is_held = false;
         self.convert(move |mut input, output| {
             loop {
@@ -157,7 +158,7 @@ impl Stream {
     /// Passes the input through `convert`, which receives the bytes of each read and fills an empty
     /// output buffer. Its last call has no input. If it returns a message, reading fails with that
     /// message after the output of the call.
-    pub fn convert(
+    pub(super) fn convert(
         self,
         convert: impl FnMut(&[u8], &mut Vec<u8>) -> Option<String> + Send + 'static,
     ) -> Self {
