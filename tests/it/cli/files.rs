@@ -100,6 +100,9 @@ fn produce_reads_every_format_however_it_was_saved() {
     topic.assert_stores(flags, "ID,N\n1,2\n", "1={\"ID\":\"1\",\"N\":2}\n");
     let joined = saved_forms("\"id\";\"name\"\n1;Zoë\n2;\"a;b\"\n")[1].repeat(2);
     topic.assert_stores("--input csv --key-field id", joined, keyed.repeat(2));
+    let flags = "--input csv --columns x,y --skip-lines 1";
+    let (code, notes, _) = topic.produce_file(flags, "a,b\n1,2\n".repeat(2));
+    assert!(code == 0 && notes.contains("line 3 repeats a skipped line"), "{notes}");
     topic.assert_stores("--input json-values", "[1, [2]]", "=1\n=[2]\n");
     let (code, notes, records) = topic.produce_file("", "[1, [2]]\n");
     assert_eq!((code, &records[..]), (0, &b"=[1, [2]]\n"[..]));
@@ -110,6 +113,12 @@ fn produce_reads_every_format_however_it_was_saved() {
         ("", &compressed[..compressed.len() - 4], "=a\n=b\n", "gzip data is truncated"),
         ("", &zstd::encode_all(&b"a\n"[..], 1).unwrap(), "", "the input is binary"),
         ("--input csv", b"PK\x03\x04\x14\0", "", "save a spreadsheet as CSV"),
+        (
+            "--input csv",
+            b"a,b\n1,2\nb,a\n3,4\n",
+            "={\"a\":\"1\",\"b\":\"2\"}\n",
+            "line 3 is a header",
+        ),
         ("--input csv", ansi, "", "windows-1252"),
         ("--input csv --key-field key", table.as_bytes(), "", "the columns are id, name"),
         ("--input csv --key-field id", b"ID,Id\n1,2\n", "", r#"could be "ID" or "Id""#),

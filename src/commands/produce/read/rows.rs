@@ -114,6 +114,7 @@ pub(super) fn read(stream: Stream, args: &CsvArgs, sink: &Sink) -> Result<(), Fa
     let mut row = ByteRecord::new();
     let mut object = Vec::new();
     let mut has_repeated_header = false;
+    let mut has_records = false;
     let mut marks = 0;
     // Whether a joined file has begun, and none of its rows has been read.
     let mut is_file_start = false;
@@ -138,15 +139,26 @@ pub(super) fn read(stream: Stream, args: &CsvArgs, sink: &Sink) -> Result<(), Fa
                 }
             }
             Some(table) => {
-                if std::mem::take(&mut is_file_start) {
-                    table.check_column_order(line, &cells)?;
+                if has_header {
+                    table.reject_other_header(line, &cells, is_file_start)?;
+                } else if skipped.first() == Some(&row)
+                    && !std::mem::replace(&mut has_repeated_header, true)
+                {
+                    sink.note(format!("line {line} repeats a skipped line, and was sent as a row"));
                 }
+                is_file_start = false;
+                has_records = true;
                 table.check_one_row(line, &cells, delimiter)?;
                 object.clear();
                 table.write_object(line, &cells, &mut object)?;
                 sink.push(line, &object)?;
             }
         }
+    }
+    if !has_records && (preamble.lines > 0 || has_header && table.is_some()) {
+        let name = sink.name.display();
+        return Err(invalid(format!("{name} has no rows below its header or skipped lines"))
+            .hint("if the first line is a row, name the columns with --columns"));
     }
     Ok(())
 }
@@ -219,6 +231,8 @@ struct Table<'a> {
     /// The columns up to the last one with a name. Spreadsheets often add empty columns on the
     /// right.
     columns: Vec<Column>,
+    /// The [folded](fold) names of the columns, sorted.
+    folded_names: Vec<String>,
     args: &'a CsvArgs,
 }
 
@@ -234,6 +248,18 @@ struct Column {
 impl<'a> Table<'a> {
     fn new(header: &[&str], args: &'a CsvArgs, sink: &Sink) -> Result<Self, Failure> {
         let mut names: Vec<&str> = header.iter().map(|name| name.trim()).collect();
+        // Spreadsheets allow tabs and line breaks in a name.
+        let is_control = |it: &char| {
+            it.is_control() && !"\t\r\n".contains(*it) || matches!(it, '\u{2028}' | '\u{2029}')
+        };
+        if let Some(control) = names.iter().flat_map(|name| name.chars()).find(is_control) {
+            let code = u32::from(control);
+            return Err(invalid(format!("the header has the control character U+{code:04X}")).hint(
+                "rows must end with LF, CRLF or CR; if the character separates fields, pass --delimiter",
+            ));
+        }
+        let mut folded_names: Vec<String> = names.iter().map(|name| fold(name).collect()).collect();
+        folded_names.sort_unstable();
         names.truncate(names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1));
         let mut distinct = BTreeSet::new();
         if let Some(name) = names.iter().find(|name| !name.is_empty() && !distinct.insert(**name)) {
@@ -263,29 +289,46 @@ impl<'a> Table<'a> {
             json_type: types.get(name).copied().unwrap_or(ColumnType::String),
             is_index: position < index_names.len(),
         };
-        Ok(Self { columns: names.into_iter().enumerate().map(column).collect(), args })
+        Ok(Self {
+            columns: names.into_iter().enumerate().map(column).collect(),
+            folded_names,
+            args,
+        })
     }
 
     /// Returns whether a row repeats the header, as in files that were concatenated.
     fn is_header(&self, cells: &[&str], is_file_start: bool) -> bool {
-        let names = cells.iter().map(|cell| cell.trim()).take(self.columns.len());
+        let mut cells = cells.iter().map(|cell| cell.trim());
+        let mut names = self.columns.iter().map(|it| if it.is_index { "" } else { &it.name });
         // In a single column, such a row is as likely to be data.
-        (self.columns.len() > 1 || is_file_start) && names.eq(self.header())
+        (self.columns.len() > 1 || is_file_start)
+            && names.all(|name| cells.next() == Some(name))
+            && cells.all(str::is_empty)
     }
 
-    /// Returns the names of the columns as the header has them.
-    fn header(&self) -> impl Iterator<Item = &str> {
-        self.columns.iter().map(|it| if it.is_index { "" } else { it.name.as_str() })
-    }
-
-    /// Rejects the header of a joined file that has the same columns in another order.
-    fn check_column_order(&self, line: u64, cells: &[&str]) -> Result<(), Failure> {
-        let names: BTreeSet<&str> = cells.iter().map(|cell| cell.trim()).collect();
-        if !self.args.columns.is_empty() || names != self.header().collect() {
+    /// Rejects the header of a joined file whose columns differ in order, spelling or number. In
+    /// such a row, several cells and more than half of them are names of columns. After a byte
+    /// order mark, one is enough.
+    fn reject_other_header(
+        &self,
+        line: u64,
+        cells: &[&str],
+        is_file_start: bool,
+    ) -> Result<(), Failure> {
+        let filled = || cells.iter().map(|cell| cell.trim()).filter(|cell| !cell.is_empty());
+        let is_name = |cell: &&str| {
+            self.folded_names.binary_search_by(|name| name.chars().cmp(fold(cell))).is_ok()
+                // Columns may be numbered, and then their names are likely values too.
+                && (is_file_start || cell.contains(char::is_alphabetic))
+        };
+        let names = filled().filter(is_name).collect::<BTreeSet<_>>().len();
+        if names == 0 || !is_file_start && (names == 1 || 2 * names <= filled().count()) {
             return Ok(());
         }
-        Err(invalid(format!("line {line} begins a file with the columns in another order"))
-            .hint("produce the files one at a time"))
+        Err(invalid(format!(
+            "line {line} is a header with other columns, or another order or spelling"
+        ))
+        .hint(format!("produce joined files one at a time; if the line is a row, {RENAME_HINT}")))
     }
 
     /// Rejects a row whose quotes may have merged several rows. Files with commas or semicolons
@@ -392,6 +435,11 @@ impl<'a> Table<'a> {
     }
 }
 
+/// Returns the characters of a name in lower case, without its spaces.
+fn fold(name: &str) -> impl Iterator<Item = char> {
+    name.chars().filter(|it| !it.is_whitespace()).flat_map(char::to_lowercase)
+}
+
 /// Returns the column that a flag names: the exact match, or else the only one that differs in case
 /// or spacing.
 fn find_column<'a>(names: &[&'a str], wanted: &str) -> Result<&'a str, Failure> {
@@ -490,7 +538,52 @@ mod tests {
         assert_eq!(objects("a;b, c\n1;2\n", ""), [r#"{"a":"1","b, c":"2"}"#]);
         assert_eq!(objects("\"a,x\";b\n1;2,5\n", ""), [r#"{"a,x":"1","b":"2,5"}"#]);
         assert_eq!(objects("a\n5\" disk\na\n", ""), [r#"{"a":"5\" disk"}"#, r#"{"a":"a"}"#]);
-        assert_eq!(objects("a,b\n", ""), [""; 0]);
+        assert_eq!(objects("\n", ""), [""; 0]);
+    }
+
+    #[test]
+    fn each_row_may_have_its_own_line_ending() {
+        let expected = [(2, r#"{"a":"1","b":"x\ny"}"#.into()), (4, r#"{"a":"2","b":"z"}"#.into())];
+        let endings = ["\n", "\r\n", "\r"];
+        for (first, second) in endings.iter().flat_map(|first| endings.map(|it| (first, it))) {
+            for last in endings {
+                let table = format!("a,b{first}1,\"x\ny\"{second}2,z{last}");
+                assert_eq!(
+                    rows(table.as_str(), ""),
+                    (expected.to_vec(), String::new()),
+                    "{table:?}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn the_header_of_a_joined_file_is_never_stored_as_a_row() {
+        for mark in ["", MARK] {
+            for header in
+                ["city,id,é", "ID,City,É", "É, CITY, id", "city,id,x", "city,id", "id,city,é,x"]
+            {
+                let table = format!("id,city,é\n1,Leeds,a\n{mark}{header}\nYork,2,b\n");
+                let (rows, error) = rows(table, "--allow-short-rows");
+                assert!(
+                    rows.len() == 1 && error.starts_with("line 3 is a header"),
+                    "{header}: {error}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_row_may_contain_the_names_of_columns() {
+        for (table, flags) in [
+            ("name,type\nname,text\n", ""),
+            ("home,away\nhome,home\n", ""),
+            ("0,1,2\n2,0,1\n", ""),
+            ("a,b\nb,a\n", "--columns a,b --skip-lines 1"),
+            ("\"a\r\nb\",c\n1,2\n", ""),
+        ] {
+            assert_eq!(objects(table, flags).len(), 1, "{table}");
+        }
     }
 
     #[test]
@@ -581,7 +674,11 @@ mod tests {
             (b"a,b\n\"1,2\n\"3\",4\n", "", 0, "line 2 has a quoted field with text after"),
             (b"a,b,a\n1,2,3\n", "", 0, "two columns named \"a\""),
             (b"a,,b\n1,2,3\n", "", 0, "column 2, which has no name"),
-            (b"a,b\n1,2\n\xef\xbb\xbfb,a\n", "", 1, "line 3 begins a file with the columns in"),
+            (b"a,b\n1,2\n\xef\xbb\xbfx,a\n", "", 1, "line 3 is a header"),
+            (b"a,b\x1e1,2\x1e", "", 0, "control character U+001E"),
+            (b"a,b\xe2\x80\xa81,2", "", 0, "control character U+2028"),
+            (b"1,2\n", "", 0, "no rows below its header"),
+            (b"a,b\n1,2\n", "--skip-lines 2", 0, "no rows below its header"),
             (b"a\tb\n1\t\"Best\" tea\n", "", 0, "--quotes literal"),
             (b"a\tb\tc\n1\t\"big\tok\n2\tsmall\"\tok\n", "", 0, "line 2 has a quote that joins"),
             (b"a|b\n1|\"big\n2\n3|small\"\n", "", 0, "--quotes literal"),
