@@ -39,34 +39,23 @@
 //! All commands except `server`, `dev`, `inspect`, `log` and `recover metadata` are clients. They
 //! access the cluster only through its HTTP API ([`client`]), print through [`output`], and return
 //! an [`Exit`] or a [`Failure`].
-//!
-//! The public modules [`server`], [`broker`], [`config`] and the other re-exports keep programs
-//! written for the first release compiling.
 
 mod bench;
 mod chaos;
 pub mod cli;
 mod commands;
-mod compat;
-
-pub use ::server::{compaction, error, http, producers, retention, tasks};
-pub use cli::{exit, failure, output};
-pub use client;
-pub use commands::topic;
-pub use compat::{broker, config, coordinator, metadata, partition, server};
-pub use protocol;
-pub use protocol::{partitioner, path};
 
 use clap::{Args, Parser, Subcommand};
 use cli::exit::Exit;
 use cli::failure::Failure;
-use cli::output::{Colour, Format, Notes, Output};
+use cli::output::{self, Colour, Format, Notes, Output};
 use cli::stop::or_interrupt;
 use client::Client;
 use commands::backup::BackupCommand;
 use commands::connection::ConnectionArgs;
 use commands::recover::RecoverCommand;
 use commands::security::SecurityCommand;
+use commands::topic;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;

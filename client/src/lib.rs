@@ -53,7 +53,6 @@ mod address;
 mod bootstrap;
 mod brokers;
 mod call;
-mod compat;
 mod connect_error;
 pub mod consumer;
 mod copies;
@@ -97,9 +96,6 @@ pub use transaction::{Transaction, TransactionBuilder};
 pub use transaction_admin::TransactionQuery;
 
 pub use users::{AccessDecision, AccessRule, QuotaEntry, UserUpdate};
-
-#[doc(hidden)]
-pub use compat::root::*;
 
 use bootstrap::Bootstrap;
 use identity::ClusterIdentity;

@@ -159,6 +159,11 @@ impl Client {
         self.call(&Call::get("/v1/cluster")).await?.json()
     }
 
+    /// The same as [`Client::health_report`].
+    pub async fn health(&self) -> Result<HealthReport, Error> {
+        self.health_report().await
+    }
+
     /// Returns the cluster's health report. An unhealthy cluster is not an error.
     pub async fn health_report(&self) -> Result<HealthReport, Error> {
         let mut report: HealthReport = self.call(&Call::get("/v1/cluster/health")).await?.json()?;

@@ -4,7 +4,8 @@ use crate::memory::MemoryBound;
 use raft::{Index, Machine, Position, Term};
 use server::coordinator::CoordinatorMachine;
 use server::metadata::{MetadataMachine, Software};
-use server::partition::{PartitionMachine, ReplicatedState};
+use server::partition::PartitionMachine;
+use std::sync::Arc;
 use storage::codec::VALUE_BYTES_MAX;
 
 /// The memory bound for a command: its decoded value, the state change and the response. The codec
@@ -24,7 +25,7 @@ pub fn coordinator(input: &[u8]) {
 
 /// Applies length-prefixed commands to the state machine of a partition.
 pub fn partition(input: &[u8]) {
-    apply_commands(input, || PartitionMachine::with_state(ReplicatedState::default()));
+    apply_commands(input, || PartitionMachine::sharing(Arc::default()));
 }
 
 /// Checks that a restored checkpoint round-trips. The first byte selects the state machine.
@@ -33,7 +34,7 @@ pub fn checkpoints(input: &[u8]) {
     match selector % 3 {
         0 => check_restore(state, || MetadataMachine::new(Software::current(u32::MAX)).0),
         1 => check_restore(state, || CoordinatorMachine::new().0),
-        _ => check_restore(state, || PartitionMachine::with_state(ReplicatedState::default())),
+        _ => check_restore(state, || PartitionMachine::sharing(Arc::default())),
     }
 }
 

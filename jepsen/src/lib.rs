@@ -49,7 +49,6 @@ pub mod check;
 pub mod client;
 pub mod clients;
 pub mod cluster;
-mod compat;
 pub mod doctor;
 pub mod environment;
 pub mod fault;
@@ -64,6 +63,3 @@ pub mod sabotage;
 pub mod soak;
 pub mod timeouts;
 pub mod workload;
-
-#[doc(hidden)]
-pub use compat::root::*;

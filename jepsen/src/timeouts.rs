@@ -13,9 +13,6 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-#[doc(hidden)]
-pub use crate::compat::timeouts::*;
-
 /// The file with the load averages over 1, 5 and 15 minutes, followed by
 /// `runnable processes/all processes`.
 const LOADAVG_PATH: &str = "/proc/loadavg";

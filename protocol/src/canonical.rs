@@ -5,9 +5,6 @@
 
 use std::borrow::Cow;
 
-#[doc(hidden)]
-pub use crate::compat::canonical::*;
-
 /// Returns the canonical form of `json`, which must be valid JSON. Fails if a string contains an
 /// unpaired surrogate.
 pub fn canonicalize(json: &str) -> serde_json::Result<Cow<'_, str>> {

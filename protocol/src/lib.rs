@@ -23,7 +23,6 @@ pub mod api;
 mod assignor;
 pub mod batch;
 pub mod canonical;
-mod compat;
 mod error;
 #[doc(hidden)]
 pub mod guard;
@@ -40,6 +39,3 @@ mod topic;
 pub use assignor::Assignor;
 pub use error::{ErrorKind, ErrorProperties, InvalidValue, WriteOutcome};
 pub use topic::{PARTITIONS_MAX, PartitionId, TOPIC_NAME_BYTES_MAX, TopicName, TopicPartition};
-
-#[doc(hidden)]
-pub use compat::root::*;

@@ -17,7 +17,6 @@
 //! ```
 
 mod adapter;
-mod compat;
 mod counters;
 mod fitness;
 mod followers;
@@ -69,9 +68,6 @@ pub use storage::{
 pub use timing::Timing;
 pub use transport::{CallError, ClusterSecret, ConnectionClass, NodeId};
 pub use watermark::Watermark;
-
-#[doc(hidden)]
-pub use compat::root::*;
 
 /// Extracts the state machine's state, as returned by [`Machine::checkpoint`], from a stored
 /// checkpoint.

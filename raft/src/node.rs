@@ -81,9 +81,6 @@ pub struct NodeOptions {
     pub address: String,
     /// The shared secret with which the cluster's nodes authenticate each other.
     pub secret: ClusterSecret,
-    /// Ignored. A peer that cannot authenticate is always rejected.
-    #[deprecated(note = "has no effect: peers always authenticate")]
-    pub takes_unproven: bool,
     /// The TLS configuration for peer connections, if they are encrypted.
     pub tls: Option<Arc<dyn PeerTls>>,
     /// The logs of this node.
@@ -268,8 +265,6 @@ impl Node {
             cluster: options.cluster,
             address: options.address.clone(),
             secret: options.secret.clone(),
-            #[expect(deprecated, reason = "a struct literal must set every field")]
-            takes_unproven: false,
             tls: options.tls.clone(),
         };
         let handler: Arc<GroupRegistry> = Arc::clone(&registry);

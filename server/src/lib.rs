@@ -15,7 +15,6 @@
 //! release.
 
 mod api;
-mod compat;
 mod server;
 
 #[doc(hidden)]

@@ -25,7 +25,7 @@ use raft::{ClusterSecret, NodeId, Timing};
 use server_broker::{
     AccessOptions, Broker, BrokerLimits, BrokerOptions, LoginPolicy, connections_max,
 };
-use server_core::config::{Config, Engine, KafkaListener, LiveConfig, NodeConfig};
+use server_core::config::{Config, Engine, KafkaListener, LiveConfig};
 use server_core::memory::MemoryBudgets;
 use server_core::metadata::Listeners;
 use server_core::metadata::identity::{self, Identity};
@@ -94,21 +94,21 @@ impl Server {
     /// Starts a node. It accepts requests immediately, and `/readyz` reports it as ready once it
     /// has joined its cluster.
     pub async fn start(config: Config) -> io::Result<Self> {
-        Self::start_node(config.into(), None).await
+        Self::start_node(config, None).await
     }
 
-    /// Like [`Server::start`], with all settings and the opened tier location.
+    /// Like [`Server::start`], with the opened tier location of `config`.
     // The future is boxed, because each crate that awaits an `async fn` compiles all of it again.
     #[doc(hidden)]
     pub fn start_node(
-        config: NodeConfig,
+        config: Config,
         tier: Option<Arc<dyn ObjectStore>>,
     ) -> BoxFuture<'static, io::Result<Self>> {
         Box::pin(async move {
             config.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error.0))?;
             let endpoints = Endpoints::bind(&config).await?;
             let store = open_store(config.clone());
-            Box::pin(Self::start_node_on(config, endpoints, store, tier)).await
+            Box::pin(Self::start_on(config, endpoints, store, tier)).await
         })
     }
 
@@ -117,16 +117,6 @@ impl Server {
     /// been validated.
     pub async fn start_on(
         config: Config,
-        endpoints: Endpoints,
-        store: impl Future<Output = io::Result<Store>>,
-    ) -> io::Result<Self> {
-        Box::pin(Self::start_node_on(config.into(), endpoints, store, None)).await
-    }
-
-    /// Like [`Server::start_on`], with all settings and the opened tier location.
-    #[doc(hidden)]
-    pub async fn start_node_on(
-        config: NodeConfig,
         endpoints: Endpoints,
         store: impl Future<Output = io::Result<Store>>,
         tier: Option<Arc<dyn ObjectStore>>,
@@ -184,7 +174,7 @@ impl Server {
             peer: advertise_peer,
             kafka: advertise_kafka,
         };
-        let live = LiveConfig::for_node(config.clone());
+        let live = LiveConfig::new(config.clone());
         let options = broker_options(&live, &budgets, store.clone(), advertised, secret, &security);
         let broker = Box::pin(Broker::start(options, peer)).await?;
         if let Some(tier) = tier {
@@ -358,8 +348,6 @@ fn broker_options(
         peer,
         listeners,
         secret,
-        #[expect(deprecated, reason = "a struct literal must set every field")]
-        takes_unproven: false,
         tls: security.peer_tls(),
         founding: security.bootstrap.clone(),
         access: AccessOptions {
@@ -399,11 +387,11 @@ fn check_implicit_bootstrap(config: &Config) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::InvalidInput, message))
 }
 
-fn memory_budgets(config: &NodeConfig) -> io::Result<MemoryBudgets> {
+fn memory_budgets(config: &Config) -> io::Result<MemoryBudgets> {
     MemoryBudgets::of(config).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
 }
 
-async fn open_store(config: NodeConfig) -> io::Result<Store> {
+async fn open_store(config: Config) -> io::Result<Store> {
     let budgets = memory_budgets(&config)?;
     let options = StoreOptions {
         dir: config.data.clone(),

@@ -29,7 +29,6 @@
 
 mod breakage;
 mod campaign;
-mod compat;
 mod coverage;
 mod fault_table;
 mod machine;
@@ -56,6 +55,3 @@ pub use runner::{Run, Simulation, Summary};
 pub use schedule::{Repair, Schedule, ScheduledEvent, ScheduledFault};
 pub use trace::Trace;
 pub use wires::{PEER_PORT, SimEndpoint, SimNetwork, address_of};
-
-#[doc(hidden)]
-pub use compat::root::*;

@@ -17,6 +17,7 @@ use clap::Args;
 use protocol::{PARTITIONS_MAX, TopicName};
 use serde::Serialize;
 use server::Server;
+use server::broker::BLOCKING_AGE_MS;
 use server::broker::{Cluster, NewTopic};
 use server::config::{Config, HostName, KafkaListener, WebOrigin};
 use server::coordinator::GroupName;
@@ -167,7 +168,7 @@ async fn start(args: &DevArgs, data: &Path) -> Result<Server, Failure> {
     raise_open_file_limit();
     let tier = tier_location::open(args.tier_location.as_deref(), &config.data).await;
     let tier = tier.map_err(|reason| Failure::new(Exit::Usage, reason))?;
-    Server::start_node(config.into(), tier).await.map_err(|error| start_failure(&error))
+    Server::start_node(config, tier).await.map_err(|error| start_failure(&error))
 }
 
 fn start_failure(error: &io::Error) -> Failure {
@@ -254,7 +255,7 @@ async fn wait_until_healthy(cluster: &Cluster, deadline: Instant) -> Result<(), 
         let reasons = match cluster.ready() {
             Err(reasons) => reasons,
             Ok(()) if cluster.view().cluster_id.is_nil() => vec!["the cluster has no id".into()],
-            Ok(()) => cluster.health().await.reasons,
+            Ok(()) => cluster.health_report(BLOCKING_AGE_MS).await.reasons,
         };
         if reasons.is_empty() {
             return Ok(());

@@ -41,7 +41,7 @@ pub(crate) mod systemd;
 pub(crate) mod tier_location;
 pub(crate) mod token;
 pub(crate) mod top;
-pub mod topic;
+pub(crate) mod topic;
 pub(crate) mod tour;
 pub(crate) mod transaction;
 pub(crate) mod user;

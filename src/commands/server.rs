@@ -16,7 +16,7 @@ use clap::FromArgMatches;
 use clap::parser::ValueSource;
 use pod::{Pod, PodArgs};
 use server::config::{
-    Config, KafkaListener, LIVE, LiveConfig, LogFormat, MemoryBudgets, NodeConfig, SettingsFile,
+    Config, KafkaListener, LIVE, LiveConfig, LogFormat, MemoryBudgets, SettingsFile,
 };
 use server::tier::ObjectStore;
 use server::{Cause, Failure, Server};
@@ -51,7 +51,7 @@ const POD_SHUTDOWN_TIMEOUT: Duration = Duration::from_mins(1);
 #[expect(clippy::struct_excessive_bools, reason = "they are independent flags")]
 pub(crate) struct ServerArgs {
     #[command(flatten)]
-    config: NodeConfig,
+    config: Config,
     /// Read settings from this TOML file; flags and environment variables take precedence
     #[arg(long = "config", env = "OTTLA_CONFIG", value_name = "PATH")]
     file: Option<PathBuf>,
@@ -242,7 +242,7 @@ fn limit_shutdown(limit: Duration) {
 /// Starts the node. If no Kafka address is configured and the default port is in use, the node
 /// listens on a free port instead. Clients that bootstrap from another broker still discover it.
 async fn start(
-    mut config: NodeConfig,
+    mut config: Config,
     tier: Option<Arc<dyn ObjectStore>>,
     file: Option<&Path>,
 ) -> io::Result<Server> {
@@ -320,7 +320,7 @@ fn limit_core_dumps(config: &Config) {
 
 /// Returns the validated settings. If there is a config file, parses the command line again with
 /// the file's values as defaults.
-fn configure(config: NodeConfig, file: Option<&Path>) -> Result<NodeConfig, String> {
+fn configure(config: Config, file: Option<&Path>) -> Result<Config, String> {
     let config = match file {
         Some(path) => {
             let text = protocol::text::read(path)
@@ -333,8 +333,7 @@ fn configure(config: NodeConfig, file: Option<&Path>) -> Result<NodeConfig, Stri
             let server = matches
                 .subcommand_matches("server")
                 .expect("the first parse found this subcommand");
-            let mut config =
-                NodeConfig::from_arg_matches(server).map_err(|error| error.to_string())?;
+            let mut config = Config::from_arg_matches(server).map_err(|error| error.to_string())?;
             config.explicit.0.extend(names);
             config
         }
@@ -404,7 +403,7 @@ fn reload_config(live: &LiveConfig, file: Option<&Path>) {
         tracing::info!("SIGHUP: there is no config file to reload (--config)");
         return;
     };
-    match configure(NodeConfig::default(), Some(path)) {
+    match configure(Config::default(), Some(path)) {
         Ok(config) => {
             live.reload(&config);
             let file = path.display();

@@ -13,9 +13,6 @@ use std::fmt;
 use std::io;
 use std::ops::Range;
 
-#[doc(hidden)]
-pub use crate::compat::fault::*;
-
 /// The category of a disk error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Fault {

@@ -19,7 +19,6 @@
 //!   pack ── entries that hold the remaining records of a compacted prefix
 //!   durations ── histograms of durations
 //!   codec ── the only module that uses bincode
-//!   compat ── the names of earlier releases
 //!   sabotage ── a re-export of the `planted` crate: bugs for builds that verify the test harness
 //! ```
 
@@ -27,7 +26,6 @@ mod bit_flip;
 mod clock;
 pub mod codec;
 mod commit;
-mod compat;
 mod counters;
 #[doc(hidden)]
 pub mod damage;
@@ -96,6 +94,3 @@ pub use state::{Change, State, Table};
 pub use store::{CommitCycles, EngineKind, Store, StoreOptions};
 #[doc(hidden)]
 pub use waiting::{set_disk_wait_hook, wait_for_disk};
-
-#[doc(hidden)]
-pub use compat::root::*;

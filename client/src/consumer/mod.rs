@@ -38,9 +38,6 @@ pub use position::{AutoOffsetReset, StartPosition};
 pub use rebalance::{OnRebalance, Rebalance};
 pub use record::Record;
 
-#[doc(hidden)]
-pub use crate::compat::consumer::*;
-
 use super::groups::{BoundCommit, Commit, Committed, Committer, NewMember};
 use super::leaders::MetadataCache;
 use super::{Client, Error};

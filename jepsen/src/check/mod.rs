@@ -68,9 +68,6 @@ mod zombie_write;
 pub use anomaly::{Anomaly, Findings, Name};
 pub use summary::{FaultCoverage, Summary, Verdict};
 
-#[doc(hidden)]
-pub use crate::compat::check::*;
-
 use std::collections::BTreeSet;
 
 use crate::index::Index;

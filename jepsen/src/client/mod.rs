@@ -47,9 +47,6 @@ pub use kafka::{Session, TransactionClient};
 pub use topic::AdminOutcome;
 pub use transaction_record::TransactionRecord;
 
-#[doc(hidden)]
-pub use crate::compat::client::*;
-
 /// How long the client waits for a response after the broker's deadline.
 const RESPONSE_GRACE: Duration = Duration::from_millis(500);
 /// The connection timeout. A network partition drops connection attempts without a response.

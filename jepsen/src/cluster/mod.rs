@@ -18,8 +18,6 @@ use tokio::sync::Mutex;
 pub use admin::{Admin, PartitionView};
 pub use bucket::TIER_LOCATION;
 
-#[doc(hidden)]
-pub use crate::compat::cluster::*;
 pub(crate) use admin::{error_chain, scheme};
 pub(crate) use bucket::Bucket;
 use invariants::NodeLogs;

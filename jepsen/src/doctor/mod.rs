@@ -13,9 +13,6 @@ use crate::environment::{
 };
 use crate::timeouts::ScaledDeadline;
 
-#[doc(hidden)]
-pub use crate::compat::doctor::*;
-
 /// The size of the probe volume.
 const PROBE_VOLUME_BYTES: u64 = 16 << 20;
 /// How long to wait for an injected failure in a process that syncs in a loop.

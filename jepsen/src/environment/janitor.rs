@@ -22,9 +22,6 @@ use serde::{Deserialize, Serialize};
 use super::tool;
 use crate::timeouts::ScaledDeadline;
 
-#[doc(hidden)]
-pub use crate::compat::environment_janitor::*;
-
 /// How long to wait for a killed process to exit, or for a busy file system to be released.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The polling interval.

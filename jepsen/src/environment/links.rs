@@ -19,9 +19,6 @@ use std::time::{Duration, Instant};
 use rand::RngExt;
 use tokio::sync::watch;
 
-#[doc(hidden)]
-pub use crate::compat::environment_links::*;
-
 /// The maximum number of nodes in a cluster under test.
 pub const NODES_MAX: u8 = 7;
 /// The maximum queueing delay on a bandwidth-limited link. Packets that would wait longer are

@@ -43,9 +43,6 @@ pub use server::{Launch, ProcessState, Server};
 pub use switch::{Switch, address_of};
 pub use volume::{Contents, Volume};
 
-#[doc(hidden)]
-pub use crate::compat::environment::*;
-
 use proxy::{NodeProcessIds, Proxy, SourceIdentification};
 
 /// The HTTP port of every node in the namespaces environment.

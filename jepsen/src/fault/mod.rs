@@ -46,9 +46,6 @@ pub use non_member::send_forged_requests;
 pub use security_target::{AttackTarget, Login, ViolationCallback};
 pub use unauthorized::attempt_unauthorized;
 
-#[doc(hidden)]
-pub use crate::compat::fault::*;
-
 use crate::doctor::Prerequisite;
 
 macro_rules! kinds {

@@ -39,6 +39,3 @@ pub use operation::{Operation, Setting, Topic};
 pub use reader::{Reader, ReaderError, Tail};
 pub use replica::{Replica, TermStart};
 pub use writer::Writer;
-
-#[doc(hidden)]
-pub use crate::compat::history::*;

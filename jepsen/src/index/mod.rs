@@ -34,9 +34,6 @@ pub use names::Names;
 pub use op::{IndexedSend, Mark, MarkKind, Op, OpId, OpKind, SendDetail};
 pub use reading::Reading;
 
-#[doc(hidden)]
-pub use crate::compat::index::*;
-
 use crate::history::growth::Growth;
 use crate::history::queue::{QueueNote, QueueStep};
 use crate::history::schema::SchemaStep;

@@ -11,6 +11,3 @@ mod shape;
 
 pub use run::{events, header, run};
 pub use shape::{ModelConfig, Workload};
-
-#[doc(hidden)]
-pub use crate::compat::model::*;

@@ -16,9 +16,6 @@ pub use excerpt::Excerpt;
 pub use failover::{Failover, FailoverStats, Failovers, failovers};
 pub use failover_picture::failover_chart;
 
-#[doc(hidden)]
-pub use crate::compat::report::*;
-
 use serde::Serialize;
 
 use crate::check::Summary;

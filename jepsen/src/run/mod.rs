@@ -44,9 +44,6 @@ pub use scenario::{SCENARIOS, Scenario};
 pub use schedule::Schedule;
 pub use unattended::{UNATTENDED, run_unattended};
 
-#[doc(hidden)]
-pub use crate::compat::run::*;
-
 pub(crate) use executor::inject;
 pub(crate) use progress::print_progress;
 pub(crate) use unattended::{LOW_DISK, NARROW_SPREAD};

@@ -17,9 +17,6 @@ use super::Profile;
 use crate::fault::Kind;
 use crate::workload::seeded_rng;
 
-#[doc(hidden)]
-pub use crate::compat::run_schedule::*;
-
 /// The random number stream of the schedule, derived from the run's seed.
 const RNG_STREAM: u64 = 1_000_000;
 /// The mean time between faults over all classes. It is divided by the number of nodes that may be

@@ -18,6 +18,3 @@ mod trial;
 pub use hunt::{BugSearch, SearchResult, TrialSetup};
 pub use table::Table;
 pub use trial::{Symptom, TRIALS, Trial};
-
-#[doc(hidden)]
-pub use crate::compat::sabotage::*;

@@ -17,6 +17,3 @@ mod results;
 pub use goals::{Goals, Progress};
 pub use plan::{Intensity, Plan};
 pub use results::{Entry, SoakResults, Totals};
-
-#[doc(hidden)]
-pub use crate::compat::soak::*;

@@ -26,8 +26,6 @@ pub use transactions::{
     create_transaction_topics, read_transaction_topics, reread_transaction_topics,
 };
 
-#[doc(hidden)]
-pub use crate::compat::workload::*;
 pub(crate) use writer::with_state;
 
 use crate::history::{Header, RetentionMode, SubscribedBy};

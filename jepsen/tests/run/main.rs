@@ -22,7 +22,7 @@ use environment::{
 };
 use jepsen::doctor::{Findings, Prerequisite};
 use jepsen::environment::janitor::is_mounted;
-use jepsen::patience::ScaledDeadline;
+use jepsen::timeouts::ScaledDeadline;
 use libtest_mimic::{Arguments, Trial};
 use serde_json::Value;
 use std::ffi::OsString;

@@ -18,7 +18,6 @@ mod topic;
 mod transaction;
 mod user;
 
-pub use crate::compat::HealthView;
 pub use crate::levels::COPIED_TRANSACTIONS_LEVEL;
 pub use activity::{
     ActivitySample, EventView, GroupLagView, LagSample, NodeActivity, TopicActivity,
@@ -40,7 +39,7 @@ pub use failures::{FailureReport, FailureScenario, RepairOutlook};
 pub use group::{
     CommittedOffset, GroupSummary, GroupView, LagView, MemberView, PlaceView, ResetRow,
 };
-pub use health::{HealthProblem, HealthProblemKind, HealthReport, RaftGroupName};
+pub use health::{HealthProblem, HealthProblemKind, HealthReport, HealthView, RaftGroupName};
 pub use moves::{MoveView, PlannedMove};
 pub use queue::{
     DeadRecord, DeadRecords, ProgressStatus, QUEUE_RECORDS_MAX, QueueConfig, QueueCounts,

@@ -53,6 +53,3 @@ pub use marker::{Decision, is_control, is_transactional};
 pub use record::{DELIVER_AT_HEADER, HeaderRefs, Record, RecordHeader, RecordRef};
 pub use record_batch::RecordBatch;
 pub use records::{RecordIter, Records};
-
-#[doc(hidden)]
-pub use crate::compat::batch::*;

@@ -44,8 +44,6 @@ async fn with_replica(test: impl AsyncFnOnce(Group)) {
         cluster: Uuid::nil(),
         address: String::new(),
         secret: ClusterSecret::new(b"a secret that nobody asks for"),
-        #[expect(deprecated, reason = "a struct literal must set every field")]
-        takes_unproven: false,
         tls: None,
         store: store.clone(),
         timing: Timing::default(),

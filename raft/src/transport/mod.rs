@@ -77,9 +77,6 @@ pub use probe::Probe;
 pub use secret::ClusterSecret;
 pub use tls::{NODE_NAME, PeerTls, Secured, begins_with_tls};
 
-#[doc(hidden)]
-pub use crate::compat::transport::*;
-
 use bytes::Bytes;
 use listener::Listener;
 use local::LocalNodeContext;
@@ -106,9 +103,6 @@ pub struct TransportOptions {
     pub address: String,
     /// The shared secret with which this node and its peers authenticate each other.
     pub secret: ClusterSecret,
-    /// Ignored. A peer that cannot authenticate is always rejected.
-    #[deprecated(note = "has no effect: peers always authenticate")]
-    pub takes_unproven: bool,
     /// The TLS configuration for peer connections, if they are encrypted.
     pub tls: Option<Arc<dyn PeerTls>>,
 }

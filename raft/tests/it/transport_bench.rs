@@ -227,8 +227,6 @@ impl TestNode {
             cluster,
             address: listener.local_addr().unwrap().to_string(),
             secret: ClusterSecret::new(SECRET),
-            #[expect(deprecated, reason = "a struct literal must set every field")]
-            takes_unproven: false,
             tls: None,
         }
     }

@@ -97,8 +97,6 @@ async fn peer_with_the_wrong_secret_never_reaches_the_handler() {
         cluster: Uuid::nil(),
         address: listener.local_addr().unwrap().to_string(),
         secret: ClusterSecret::new(b"a guess"),
-        #[expect(deprecated, reason = "a struct literal must set every field")]
-        takes_unproven: false,
         tls: None,
     };
     let one = TestNode::with_options(options, listener, Limits::default(), HandlerMode::Echo);

@@ -34,7 +34,6 @@
 mod access;
 mod cluster;
 mod comparison;
-mod compat;
 mod copies;
 #[cfg(fuzzing)]
 pub mod fuzzing;

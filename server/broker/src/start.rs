@@ -69,9 +69,6 @@ pub struct BrokerOptions {
     pub peer: String,
     /// The shared secret with which the cluster's nodes authenticate each other.
     pub secret: ClusterSecret,
-    /// Ignored. A peer that cannot authenticate is always rejected.
-    #[deprecated(note = "has no effect: peers always authenticate")]
-    pub takes_unproven: bool,
     /// The TLS configuration for peer connections, if they are encrypted.
     pub tls: Option<Arc<dyn PeerTls>>,
     /// The initial state to use if this node bootstraps the cluster.
@@ -100,7 +97,6 @@ impl Broker {
     /// Starts the broker: loads its identity and peers, opens the metadata, and starts the
     /// background tasks. The broker can serve requests once
     /// [`Cluster::ready`](super::cluster::Cluster::ready) succeeds.
-    #[expect(deprecated, reason = "`NodeOptions` must be given its deprecated field")]
     pub async fn start(options: BrokerOptions, listener: impl Into<Endpoint>) -> io::Result<Self> {
         let BrokerOptions { id, store, timing, http, peer, rack, bootstrap, limits, .. } = options;
         let budgets = MemoryBudgets::of(&options.live.current())
@@ -124,7 +120,6 @@ impl Broker {
             cluster,
             address: peer.clone(),
             secret: options.secret,
-            takes_unproven: false,
             tls: options.tls,
             store: store.clone(),
             timing,

@@ -5,10 +5,10 @@
 //! the default.
 
 mod explain;
+mod explicit;
 mod file;
 mod listener;
 mod live;
-mod node;
 mod plain_value;
 mod sample;
 pub mod share_defaults;
@@ -18,7 +18,7 @@ mod trace_url;
 pub mod units;
 mod web;
 
-use clap::{Args as _, Command};
+use clap::{Args as _, Command, FromArgMatches as _};
 use protocol::TopicName;
 use raft::NodeId;
 use std::fmt;
@@ -28,10 +28,10 @@ use std::time::Duration;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
 pub use explain::{ExplainedSetting, explain, setting_names};
+pub use explicit::ExplicitSettings;
 pub use file::SettingsFile;
 pub use listener::KafkaListener;
 pub use live::{ClusterSettings, LIVE, LiveConfig, check_live};
-pub use node::NodeConfig;
 pub use plain_value::plain_value;
 pub use protocol::levels::FEATURE_LEVEL;
 pub use sample::sample;
@@ -83,6 +83,9 @@ pub enum Bootstrap {
 #[derive(Debug, Clone, PartialEq, Eq, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is an independent flag")]
 pub struct Config {
+    // This comes first, because the other fields remove their values from the matches.
+    #[command(flatten)]
+    pub explicit: ExplicitSettings,
     /// Unique node id, starting at 1; never reuse it with another data directory
     #[arg(long, env = "OTTLA_NODE_ID", value_name = "N", default_value = "1")]
     pub node_id: u64,
@@ -384,11 +387,25 @@ pub struct Config {
     #[arg(long, env = "OTTLA_HTTP_CONNECTIONS_MAX", value_name = "N", default_value = "8192")]
     #[arg(hide_short_help = true)]
     pub http_connections_max: usize,
+    /// Location for the old records of tiered topics: `s3://BUCKET/PREFIX`, or a directory that all
+    /// nodes share
+    #[arg(long, env = "OTTLA_TIER_LOCATION", value_name = "LOCATION")]
+    pub tier_location: Option<String>,
+    /// Memory that this node may use, in bytes; it sizes all caches and buffers, and lowers the
+    /// defaults of their settings [default: the limit of the container, or the machine's memory]
+    #[arg(long, env = "OTTLA_MEMORY_LIMIT_BYTES", value_name = "BYTES")]
+    #[arg(value_parser = units::bytes::<usize>)]
+    pub memory_limit_bytes: Option<usize>,
+    /// Memory for the records being read; lower it only to test reads that wait for memory
+    #[arg(long, env = "OTTLA_READ_MEMORY_BYTES", value_name = "BYTES", hide = true)]
+    #[arg(value_parser = units::bytes::<usize>)]
+    pub read_memory_bytes: Option<usize>,
 }
 
 impl Default for Config {
     fn default() -> Self {
-        NodeConfig::default().released
+        let matches = flags().get_matches_from([NAME]);
+        Self::from_arg_matches(&matches).expect("every default is valid for its flag")
     }
 }
 
@@ -397,7 +414,7 @@ const NAME: &str = "ottla";
 
 /// Returns a command with the node's flags.
 fn flags_with_variables() -> Command {
-    NodeConfig::augment_args(Command::new(NAME))
+    Config::augment_args(Command::new(NAME))
 }
 
 /// Returns a command with the node's flags that ignores environment variables.
@@ -670,7 +687,6 @@ pub fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Opt
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::FromArgMatches;
     use clap::builder::Str;
 
     fn parse(args: &[&str]) -> Config {

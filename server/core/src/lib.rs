@@ -24,7 +24,6 @@
 
 pub mod client_limits;
 pub mod compaction;
-pub mod compat;
 pub mod config;
 pub mod coordinator;
 pub mod error;

@@ -1,14 +1,12 @@
 //! The broker.
 
-#[doc(hidden)]
-pub use crate::compat::broker::*;
 pub use server_broker::{
     AUTO_COMMIT, AUTO_OFFSET_RESET, AbortedTransaction, Access, AccessOptions, AcquireLimits,
-    Acquired, Append, AppendOptions, AppendResult, AtomicWrite, AuditOutcome, BlockedPartition,
-    Broker, BrokerLimits, BrokerOptions, ClassicError, ClassicSession, Cluster, ClusterBootstrap,
-    CommitOffsets, Connection, ConsumerGroups, Copies, Created, Credential, CurrentGroup,
-    Delivered, DeliveredRange, Durability, Fetch, FetchFrom, Fetched, Freshness, Heartbeat,
-    Idempotence, Identity, JoinGroup, Joined, LAG_SERIES_MAX, LISTED_TRANSACTIONS_MAX,
+    Acquired, Append, AppendOptions, AppendResult, AtomicWrite, AuditOutcome, BLOCKING_AGE_MS,
+    BlockedPartition, Broker, BrokerLimits, BrokerOptions, ClassicError, ClassicSession, Cluster,
+    ClusterBootstrap, CommitOffsets, Connection, ConsumerGroups, Copies, Created, Credential,
+    CurrentGroup, Delivered, DeliveredRange, Durability, Fetch, FetchFrom, Fetched, Freshness,
+    Heartbeat, Idempotence, Identity, JoinGroup, Joined, LAG_SERIES_MAX, LISTED_TRANSACTIONS_MAX,
     LeaderRequirement, Leaders, LedPartition, LocalAppendResult, LocalPartition, LocalProduce,
     LocalRead, LogEnds, LoginPolicy, MetadataQuorum, Meter, Metrics, Monitor, MoveRequest,
     NewOffset, NewRecord, NewTopic, NotServed, OffsetReset, OpenTransaction, PartitionMove,

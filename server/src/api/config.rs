@@ -1,10 +1,5 @@
 //! Node configuration.
 
-#[doc(hidden)]
-pub use crate::compat::config::*;
-// Shared with the command line and the simulation.
-#[doc(hidden)]
-pub use server_core::config::NodeConfig;
 pub use server_core::config::{
     Bootstrap, COORDINATORS_MAX, ClusterSettings, Config, ConfigError, ConsoleAccess,
     ConsoleColour, DECOMPRESSED_BATCH_BYTES_MAX, Engine, ExplainedSetting, FEATURE_LEVEL, HostName,

@@ -1,7 +1,5 @@
 //! Consumer groups.
 
-#[doc(hidden)]
-pub use crate::compat::coordinator::*;
 pub use server_core::coordinator::{
     Advance, Applied, ApplyResult, Catalog, ClassicGroup, ClassicMember, ClassicState, Command,
     CommitRule, Committed, Committer, CoordinatorMachine, Delivery, Denied, Due, Group, GroupName,
@@ -14,15 +12,11 @@ pub use server_core::coordinator::{
 
 /// The results of applying commands.
 pub mod applied {
-    #[doc(hidden)]
-    pub use crate::compat::coordinator_applied::*;
     pub use server_core::coordinator::applied::{Applied, ApplyResult};
 }
 
 /// Partition assignors.
 pub mod assignor {
-    #[doc(hidden)]
-    pub use crate::compat::coordinator_assignor::*;
     pub use server_core::coordinator::assignor::{
         Assignment, AssignorInput, assign, elect_assignor,
     };
@@ -30,8 +24,6 @@ pub mod assignor {
 
 /// Classic groups.
 pub mod classic {
-    #[doc(hidden)]
-    pub use crate::compat::coordinator_classic::*;
     pub use server_core::coordinator::classic::{
         CONSUMER, ClassicGroup, ClassicMember, ClassicRejection, ClassicState, JoinOutcome,
         JoinRequest, JoinResponse, LeaveRequest, Protocols, Rebalancer, SyncOutcome, SyncRequest,
@@ -58,8 +50,6 @@ pub mod deliveries {
 
 /// The membership of one group.
 pub mod group {
-    #[doc(hidden)]
-    pub use crate::compat::coordinator_group::*;
     pub use server_core::coordinator::group::{
         AssignmentBasis, Group, GroupState, HeartbeatOutcome,
     };
@@ -72,8 +62,6 @@ pub mod groups {
 
 /// The unreplicated state of a coordinator's leader.
 pub mod leadership {
-    #[doc(hidden)]
-    pub use crate::compat::coordinator_leadership::*;
     pub use server_core::coordinator::leadership::{Leadership, MemberReader, Moment};
 }
 
@@ -152,8 +140,6 @@ pub mod subscription {
 
 /// The target assignment of a group.
 pub mod target {
-    #[doc(hidden)]
-    pub use crate::compat::coordinator_target::*;
     pub use server_core::coordinator::target::{Target, TargetPartitions, TopicShape, Topics};
 }
 

@@ -1,7 +1,5 @@
 //! The HTTP interface.
 
-#[doc(hidden)]
-pub use crate::compat::http::*;
 pub use server_http::{
     Console, HostPolicy, HttpOptions, Limits, OtherMetrics, description, objects, serve,
 };

@@ -14,8 +14,6 @@ pub mod access {
 
 /// The commands replicated in the metadata group (group 0).
 pub mod command {
-    #[doc(hidden)]
-    pub use crate::compat::metadata_command::*;
     pub use server_core::metadata::command::{
         Command, CommandResult, MoveCause, NewPlacement, Refusal,
     };
@@ -23,8 +21,6 @@ pub mod command {
 
 /// Node-local state in the data directory.
 pub mod identity {
-    #[doc(hidden)]
-    pub use crate::compat::metadata_identity::*;
     pub use server_core::metadata::identity::{
         Arrival, Identity, arrivals, delete_arrival, peers, save_arrival, save_peer,
     };
@@ -32,8 +28,6 @@ pub mod identity {
 
 /// The metadata image.
 pub mod image {
-    #[doc(hidden)]
-    pub use crate::compat::metadata_image::*;
     pub use server_core::metadata::image::{Image, Move, Placement, Topic, wiped_disk_message};
 }
 
@@ -56,8 +50,6 @@ pub mod origin {
 
 /// Assigns the replicas of new partitions to brokers, as a pure function.
 pub mod placement {
-    #[doc(hidden)]
-    pub use crate::compat::metadata_placement::*;
     pub use server_core::metadata::placement::{Candidate, Load, candidates, place, successor};
 }
 
@@ -69,8 +61,6 @@ pub mod queue {
 /// Compares a node's replicas with those that the image assigns to it, and plans the changes, as a
 /// pure function.
 pub mod reconcile {
-    #[doc(hidden)]
-    pub use crate::compat::metadata_reconcile::*;
     pub use server_core::metadata::reconcile::{LocalReplicaState, LocalReplicas, Plan};
 }
 

@@ -1,8 +1,6 @@
 //! The per-partition state of idempotent producers, which ensures that a retried batch is not
 //! appended twice.
 
-#[doc(hidden)]
-pub use crate::compat::producers::*;
 pub use server_core::producers::{
     Claim, ClaimResult, GapWait, KEY_BYTES_MAX, NAME_BYTES_MAX, ProducerChange, ProducerCheckpoint,
     ProducerId, ProducerMemoryUsage, ProducerStateManager, ProducerSummary, RETAINED_BATCHES,

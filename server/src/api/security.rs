@@ -1,7 +1,5 @@
 //! Identities, authentication and authorization.
 
-#[doc(hidden)]
-pub use crate::compat::security::*;
 pub use server_core::security::{
     Mechanism, NameMapping, Operation, Password, Permission, Permissions, ResourceKind, Rule, Tls,
     Token, TokenHash, UserName, Verifier,
@@ -9,8 +7,6 @@ pub use server_core::security::{
 
 /// Node and user certificates.
 pub mod certificate {
-    #[doc(hidden)]
-    pub use crate::compat::security_certificate::*;
     pub use server_core::security::certificate::{
         CertificateAuthority, CertificateInfo, Holder, IssuedCertificate, read,
     };
@@ -31,14 +27,9 @@ pub mod folder {
     pub use server_core::security::folder::{CaReplacement, CertificateRecord, Revocation};
 }
 
-// Unlike the aliases in `compat`, this one was released as a documented path.
-pub use self::jwt as signed;
-
 /// Validates JWTs (RFC 7519) from an external identity provider against its published keys (RFC
 /// 7517).
 pub mod jwt {
-    #[doc(hidden)]
-    pub use crate::compat::security_jwt::*;
     pub use server_core::security::jwt::{
         ExpectedClaims, InvalidToken, KeySet, VerifiedToken, check,
     };
@@ -46,8 +37,6 @@ pub mod jwt {
 
 /// Client quotas.
 pub mod quota {
-    #[doc(hidden)]
-    pub use crate::compat::security_quota::*;
     pub use server_core::security::quota::{
         Bucket, DEFAULT_ENTITY, NAME_BYTES_MAX, Quota, QuotaKind, QuotaOwner, Rate,
     };
@@ -55,16 +44,12 @@ pub mod quota {
 
 /// The permissions of one client.
 pub mod rights {
-    #[doc(hidden)]
-    pub use crate::compat::security_rights::*;
     pub use server_core::security::rights::Permissions;
 }
 
 /// Kafka-compatible ACLs, each of which allows or denies a principal an operation on a resource
 /// from a host.
 pub mod rule {
-    #[doc(hidden)]
-    pub use crate::compat::security_rule::*;
     pub use server_core::security::rule::{
         CLUSTER, Operation, Permission, ResourceKind, Rule, WILDCARD,
     };
@@ -87,8 +72,6 @@ pub mod terminal {
 
 /// A node's certificate, key and trusted CAs, and the TLS configuration built from them.
 pub mod tls {
-    #[doc(hidden)]
-    pub use crate::compat::security_tls::*;
     #[doc(hidden)]
     pub use server_core::security::tls::BrokerCertificates;
     pub use server_core::security::tls::{

@@ -13,15 +13,11 @@
 //! The overrides rely on Linux's system call numbers and symbol resolution. On other systems,
 //! nothing is overridden.
 
-mod compat;
 #[cfg(target_os = "linux")]
 mod overrides;
 
 #[cfg(target_os = "linux")]
 pub use overrides::{clock_gettime, getrandom, syscall};
-
-#[doc(hidden)]
-pub use compat::root::*;
 
 use std::cell::Cell;
 use std::sync::OnceLock;

@@ -92,7 +92,7 @@ async fn simulate(run: Run) -> Summary {
     let seed = run.seed;
     let time = run.time;
     let trace = Arc::clone(&run.trace);
-    jepsen::patience::simulate_time();
+    jepsen::timeouts::simulate_time();
     if let Ok(parts) = std::env::var(member::CORRUPTION_VARIABLE) {
         return corruption::simulate(run, &parts).await;
     }

@@ -190,11 +190,10 @@ impl Member {
         };
         let store = life.store.clone();
         let tier = topology.bucket.as_ref().map(|bucket| bucket.connect(&life.death));
-        let mut config = server::config::NodeConfig::from(config);
         // A seed must not depend on the memory of the machine.
         config.memory_limit_bytes = Some(1 << 30);
         config.read_memory_bytes = id.0.is_multiple_of(2).then_some(SCARCE_READ_BYTES);
-        let starting = Server::start_node_on(config, endpoints, async { Ok(store) }, tier);
+        let starting = Server::start_on(config, endpoints, async { Ok(store) }, tier);
         let started = Box::pin(starting).await;
         let server = match started {
             Ok(server) => server,

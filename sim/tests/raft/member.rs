@@ -76,8 +76,6 @@ impl SimNode {
             cluster: Uuid::nil(),
             address: address(id),
             secret: ClusterSecret::new(b"the secret of the simulation"),
-            #[expect(deprecated, reason = "a struct literal must set every field")]
-            takes_unproven: false,
             tls: None,
             store: life.store.clone(),
             timing: Timing::default(),

@@ -14,14 +14,13 @@ mod setting;
 mod tiering;
 mod trim;
 
-pub use protocol::{PARTITIONS_MAX, PartitionId, TOPIC_NAME_BYTES_MAX, TopicName};
-
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use clap::Subcommand;
 use client::{Client, Error};
 use copy::text::first_names;
+use protocol::TopicName;
 use protocol::api::TopicView;
 use server::config::nearest;
 

@@ -14,9 +14,6 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-#[doc(hidden)]
-pub use crate::compat::engine::*;
-
 pub(crate) mod batches;
 pub(crate) mod repair;
 pub mod segment;

@@ -7,6 +7,7 @@ use protocol::{ErrorKind, PartitionId};
 use raft::{Acks, Offset};
 use reqwest::{Method, StatusCode};
 use server::Server;
+use server::broker::BLOCKING_AGE_MS;
 use server::broker::{
     Created, Durability, Fetch, FetchFrom, Fetched, Freshness, NewTopic, Produce, Produced,
 };
@@ -332,7 +333,7 @@ async fn a_stopped_leader_fails_over_and_regains_leadership_after_restart() {
                 .unwrap();
         }
     }
-    let health = cluster.broker(1).cluster().health().await;
+    let health = cluster.broker(1).cluster().health_report(BLOCKING_AGE_MS).await;
     assert!(!health.healthy);
     assert_eq!(health.nodes_down, [1]);
     cluster.start_node(0).await;
@@ -343,7 +344,7 @@ async fn a_stopped_leader_fails_over_and_regains_leadership_after_restart() {
     })
     .await;
     eventually("healthy", async || {
-        cluster.broker(0).cluster().health().await.healthy.then_some(())
+        cluster.broker(0).cluster().health_report(BLOCKING_AGE_MS).await.healthy.then_some(())
     })
     .await;
     cluster.stop().await;
@@ -392,7 +393,7 @@ async fn a_single_node_grows_to_three_and_then_survives_losing_one() {
     cluster.broker(1).replicas().produce(quorum_produce("t", P0, &["x"])).await.unwrap();
     // The cluster can survive the loss of a node only once all three are metadata voters.
     eventually("healthy", async || {
-        cluster.broker(1).cluster().health().await.healthy.then_some(())
+        cluster.broker(1).cluster().health_report(BLOCKING_AGE_MS).await.healthy.then_some(())
     })
     .await;
     cluster.stop_node(0).await;
@@ -419,7 +420,7 @@ async fn a_cluster_is_unhealthy_until_all_initial_members_register() {
             (cluster.broker(node).cluster().view().brokers.len() == 2).then_some(())
         })
         .await;
-        let health = cluster.broker(node).cluster().health().await;
+        let health = cluster.broker(node).cluster().health_report(BLOCKING_AGE_MS).await;
         assert!(!health.healthy);
         let missing = "node 3 has not registered yet";
         assert!(health.reasons.iter().any(|reason| reason == missing), "{:?}", health.reasons);
@@ -427,7 +428,10 @@ async fn a_cluster_is_unhealthy_until_all_initial_members_register() {
     cluster.start_node(2).await;
     cluster.wait_until_ready().await;
     for broker in cluster.running() {
-        eventually("healthy", async || broker.cluster().health().await.healthy.then_some(())).await;
+        eventually("healthy", async || {
+            broker.cluster().health_report(BLOCKING_AGE_MS).await.healthy.then_some(())
+        })
+        .await;
     }
     cluster.stop().await;
 }
@@ -462,7 +466,7 @@ async fn a_node_with_a_wiped_disk_cannot_rejoin_under_its_old_id() {
     assert!(reason.contains("node 3") && reason.contains("disk"), "{reason}");
     // The other nodes keep working, and neither has accepted the wiped node as the original node 3.
     cluster.broker(0).cluster().create_topic(new_topic("t", 1, 1), deadline()).await.unwrap();
-    assert_eq!(cluster.broker(1).cluster().health().await.broken, [""; 0]);
+    assert_eq!(cluster.broker(1).cluster().health_report(BLOCKING_AGE_MS).await.broken, [""; 0]);
     cluster.stop().await;
 }
 

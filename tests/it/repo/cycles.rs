@@ -27,8 +27,7 @@ impl Crate {
     fn read(src: &Path) -> Self {
         let mut parsed = Self::default();
         for source in sources_below(src, &[""]) {
-            // An alias is imported by the module that has its target.
-            if !is_test_file(&source.path) && !source.path.ends_with("compat.rs") {
+            if !is_test_file(&source.path) {
                 let lines: Vec<&str> = source.code().map(|(_, line)| line).collect();
                 parsed.sources.insert(source.module(), lines.join("\n"));
             }

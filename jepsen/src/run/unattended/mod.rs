@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use protocol::api::HealthView;
+use protocol::api::HealthReport;
 use reqwest::Method;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -200,7 +200,7 @@ impl Outages<'_> {
         if !self.down.is_empty() {
             return Ok(());
         }
-        let health: HealthView = self.cluster.admin.get(node, "/v1/cluster/health").await?;
+        let health: HealthReport = self.cluster.admin.get(node, "/v1/cluster/health").await?;
         if !health.healthy {
             return Err(format!("the cluster is not healthy: {}", health.reasons.join("; ")));
         }

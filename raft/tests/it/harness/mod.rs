@@ -195,8 +195,6 @@ impl Cluster {
             cluster: Uuid::nil(),
             address: String::new(),
             secret: ClusterSecret::new(SECRET),
-            #[expect(deprecated, reason = "a struct literal must set every field")]
-            takes_unproven: false,
             tls: None,
             store: store.clone(),
             timing: self.timing,

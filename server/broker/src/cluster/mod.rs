@@ -442,7 +442,7 @@ impl Cluster {
 
     /// Returns this node's current configuration.
     pub fn config(&self) -> Arc<Config> {
-        self.planning.live.now()
+        self.planning.live.current()
     }
 
     /// Creates a topic, and waits until every partition has a leader or the deadline passes.

@@ -3,7 +3,7 @@
 //! Each node has a local value for each setting, from its flags, environment or configuration file.
 //! A cluster-wide value overrides the local one.
 
-use super::{Config, ConfigError, NAME, NodeConfig, flags, nearest, share_defaults};
+use super::{Config, ConfigError, NAME, flags, nearest, share_defaults};
 use clap::FromArgMatches as _;
 use parking_lot::Mutex;
 use protocol::api::SettingView;
@@ -19,7 +19,7 @@ macro_rules! live {
         pub const LIVE: &[&str] = &[$($name),*];
 
         /// Copies the dynamic setting `name` from one configuration to another.
-        fn take(to: &mut NodeConfig, name: &str, from: &NodeConfig) {
+        fn take(to: &mut Config, name: &str, from: &Config) {
             match name {
                 $($name => to.$field = from.$field.clone(),)*
                 // Ignore settings that a later version introduced.
@@ -28,7 +28,7 @@ macro_rules! live {
         }
 
         /// Returns the value of the dynamic setting `name` in the syntax of its flag.
-        fn shown(config: &NodeConfig, name: &str) -> String {
+        fn shown(config: &Config, name: &str) -> String {
             match name {
                 $($name => $show(&config.$field),)*
                 _ => String::new(),
@@ -68,37 +68,30 @@ pub struct LiveConfig(Arc<Layers>);
 #[derive(Debug)]
 struct Layers {
     /// The node's local configuration and the cluster-wide settings.
-    sources: Mutex<(NodeConfig, ClusterSettings)>,
+    sources: Mutex<(Config, ClusterSettings)>,
     /// The local configuration with the cluster-wide settings applied.
-    effective: watch::Sender<Arc<NodeConfig>>,
-    /// The released part of `effective`, which programs subscribe to.
-    released: watch::Sender<Arc<Config>>,
+    effective: watch::Sender<Arc<Config>>,
 }
 
 impl LiveConfig {
     /// Creates the configuration of a node that has not loaded any cluster-wide settings yet.
     #[doc(hidden)]
-    pub fn for_node(local: NodeConfig) -> Self {
-        let released = watch::Sender::new(Arc::new(local.released.clone()));
+    pub fn new(local: Config) -> Self {
         let effective = watch::Sender::new(Arc::new(local.clone()));
         let sources = Mutex::new((local, ClusterSettings::new()));
-        Self(Arc::new(Layers { sources, effective, released }))
+        Self(Arc::new(Layers { sources, effective }))
     }
 
     /// Returns the effective configuration, in which cluster-wide values override local ones.
     #[doc(hidden)]
-    pub fn current(&self) -> Arc<NodeConfig> {
+    pub fn current(&self) -> Arc<Config> {
         Arc::clone(&self.0.effective.borrow())
     }
 
     /// Returns a receiver for the effective configuration and its updates.
     #[doc(hidden)]
-    pub fn subscribe(&self) -> watch::Receiver<Arc<NodeConfig>> {
+    pub fn subscribe(&self) -> watch::Receiver<Arc<Config>> {
         self.0.effective.subscribe()
-    }
-
-    pub(crate) fn released(&self) -> &watch::Sender<Arc<Config>> {
-        &self.0.released
     }
 
     /// Replaces the cluster-wide settings.
@@ -108,11 +101,11 @@ impl LiveConfig {
 
     /// Updates the node's local values of the dynamic settings from `next`.
     #[doc(hidden)]
-    pub fn reload(&self, next: &NodeConfig) {
+    pub fn reload(&self, next: &Config) {
         self.change(|local, _| LIVE.iter().for_each(|name| take(local, name, next)));
     }
 
-    fn change(&self, change: impl FnOnce(&mut NodeConfig, &mut ClusterSettings)) {
+    fn change(&self, change: impl FnOnce(&mut Config, &mut ClusterSettings)) {
         let mut sources = self.0.sources.lock();
         let (local, cluster) = &mut *sources;
         change(local, cluster);
@@ -125,7 +118,6 @@ impl LiveConfig {
         }
         // The lock on the sources keeps concurrent changes in order.
         if *self.current() != effective {
-            self.0.released.send_replace(Arc::new(effective.released.clone()));
             self.0.effective.send_replace(Arc::new(effective));
         }
     }
@@ -195,13 +187,13 @@ pub fn check_live(name: &str, value: Option<&str>) -> Result<Config, ConfigError
     let invalid = |reason: String| ConfigError(format!("{name} {value:?}: {reason}"));
     let config = parse_setting(name, value).map_err(invalid)?;
     config.check()?;
-    Ok(config.released)
+    Ok(config)
 }
 
 /// Returns the default configuration with `name` set to `value`.
-pub(super) fn parse_setting(name: &str, value: &str) -> Result<NodeConfig, String> {
+pub(super) fn parse_setting(name: &str, value: &str) -> Result<Config, String> {
     let matches = flags().try_get_matches_from([NAME.to_owned(), format!("--{name}={value}")]);
-    let config = matches.and_then(|matches| NodeConfig::from_arg_matches(&matches));
+    let config = matches.and_then(|matches| Config::from_arg_matches(&matches));
     config.map_err(|error| error.to_string().lines().next().unwrap_or_default().to_owned())
 }
 
@@ -217,19 +209,19 @@ mod tests {
     fn cluster_settings_override_node_settings() {
         let local = Config { log_level: "warn".to_owned(), ..Config::default() };
         let live = LiveConfig::new(local.clone());
-        assert_eq!(*live.now(), local);
+        assert_eq!(*live.current(), local);
         live.set_cluster(&cluster("log-level", "raft=debug,info"));
-        assert_eq!(live.now().log_level, "raft=debug,info");
+        assert_eq!(live.current().log_level, "raft=debug,info");
         let view = live.views().into_iter().find(|view| view.name == "log-level").unwrap();
         assert_eq!((view.default.as_str(), view.is_default), ("warn", false));
         // A reloaded file ranks below the cluster-wide settings, and changes only dynamic settings.
         let next = Config { node_id: 7, repair_after: Duration::from_secs(5), ..local };
-        live.set_local(&next);
-        let effective = live.now();
+        live.reload(&next);
+        let effective = live.current();
         assert_eq!((effective.node_id, effective.repair_after.as_secs()), (1, 5));
         assert_eq!(effective.log_level, "raft=debug,info");
         live.set_cluster(&ClusterSettings::new());
-        assert_eq!(live.now().log_level, "warn");
+        assert_eq!(live.current().log_level, "warn");
     }
 
     #[test]

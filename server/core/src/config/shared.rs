@@ -4,11 +4,11 @@
 //! receives it, or on which broker leads. Brokers of different versions compare these texts, so the
 //! format of a value must not change.
 
-use super::NodeConfig;
+use super::Config;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-impl NodeConfig {
+impl Config {
     /// Returns the settings that must agree, by flag name. The values contain no credentials, and
     /// are empty if not set. They are those configured, before the memory limit lowers any.
     pub fn shared_settings(&self) -> BTreeMap<String, String> {
@@ -80,7 +80,7 @@ mod tests {
 
     fn shared(args: &str) -> BTreeMap<String, String> {
         let matches = flags().get_matches_from([NAME].into_iter().chain(args.split_whitespace()));
-        NodeConfig::from_arg_matches(&matches).unwrap().shared_settings()
+        Config::from_arg_matches(&matches).unwrap().shared_settings()
     }
 
     #[test]

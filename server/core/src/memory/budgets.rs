@@ -4,7 +4,7 @@
 //! budgets that hold different bytes add up to about three quarters. The rest is for replicas,
 //! connections, replicated state and the allocator.
 
-use crate::config::{Config, ConfigError, DECOMPRESSED_BATCH_BYTES_MAX, NodeConfig};
+use crate::config::{Config, ConfigError, DECOMPRESSED_BATCH_BYTES_MAX};
 use crate::process::{container_memory, machine_memory};
 use raft::transport::Limits;
 use std::fmt;
@@ -105,11 +105,11 @@ pub struct MemoryBudgets {
 
 impl MemoryBudgets {
     /// Returns the budgets of a node on this system, or fails if its limit is too small.
-    pub fn of(config: &NodeConfig) -> Result<Self, ConfigError> {
+    pub fn of(config: &Config) -> Result<Self, ConfigError> {
         Self::within(MemoryLimit::of_system().with_setting(config.memory_limit_bytes)?, config)
     }
 
-    fn within(limit: MemoryLimit, config: &NodeConfig) -> Result<Self, ConfigError> {
+    fn within(limit: MemoryLimit, config: &Config) -> Result<Self, ConfigError> {
         let defaults = Config::default();
         let explicit = |name: &str, field: fn(&Config) -> usize| {
             let is_set = config.explicit.0.contains(name) || field(config) != field(&defaults);
@@ -222,10 +222,9 @@ mod tests {
     use clap::{Args, Command, FromArgMatches};
 
     fn budgets(mib: usize, flags: &str) -> Result<MemoryBudgets, ConfigError> {
-        let command = NodeConfig::augment_args(Command::new("ottla").no_binary_name(true));
+        let command = Config::augment_args(Command::new("ottla").no_binary_name(true));
         let config =
-            NodeConfig::from_arg_matches(&command.get_matches_from(flags.split_whitespace()))
-                .unwrap();
+            Config::from_arg_matches(&command.get_matches_from(flags.split_whitespace())).unwrap();
         let system = MemoryLimit { bytes: mib * MIB, source: "cgroup" };
         MemoryBudgets::within(system.with_setting(config.memory_limit_bytes)?, &config)
     }

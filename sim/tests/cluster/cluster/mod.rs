@@ -36,6 +36,7 @@ use raft::transport::Network;
 use rand::rngs::StdRng;
 use rand::seq::{IteratorRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
+use server::broker::BLOCKING_AGE_MS;
 use server::broker::{Broker, Created, MoveRequest, NewTopic, PartitionMove};
 use server::config::FEATURE_LEVEL;
 use server::security::folder::ClusterFolder;
@@ -491,7 +492,7 @@ impl Cluster {
             }
         }
         for (id, broker) in &brokers {
-            let health = broker.cluster().health().await;
+            let health = broker.cluster().health_report(BLOCKING_AGE_MS).await;
             if !health.healthy {
                 return Some(format!("node {id} reports: {:?}", health.reasons));
             }

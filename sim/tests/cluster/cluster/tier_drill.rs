@@ -16,6 +16,7 @@ use protocol::batch::Decision;
 use protocol::{PartitionId, TopicName};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
+use server::broker::BLOCKING_AGE_MS;
 use server::broker::{Fetch, FetchFrom, Freshness, MoveRequest, PartitionMove};
 use server::error::ErrorKind;
 use std::time::Duration;
@@ -227,7 +228,7 @@ impl Cluster {
         let mut unreadable =
             statuses.iter().flat_map(|it| &it.partitions).flat_map(|it| &it.unreadable);
         assert!(unreadable.any(|it| it.first_offset == 0), "a missing object is not reported");
-        let health = broker.cluster().health().await;
+        let health = broker.cluster().health_report(BLOCKING_AGE_MS).await;
         assert!(health.broken.is_empty(), "a missing object stopped replicas: {:?}", health.broken);
     }
 }

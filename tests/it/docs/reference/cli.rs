@@ -2,8 +2,8 @@
 
 use super::{assert_page_is_current, code, escape, table};
 use clap::{Arg, Command, CommandFactory};
-use ottla::config::{explain, setting_names};
-use ottla::exit::Exit;
+use ottla::cli::exit::Exit;
+use server::config::{explain, setting_names};
 
 /// Returns an argument as the user types it.
 fn syntax(argument: &Arg) -> String {

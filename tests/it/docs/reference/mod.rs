@@ -7,8 +7,8 @@ mod http_api;
 mod metrics;
 
 use super::root;
-use ottla::metadata::settings::TABLE;
 use protocol::{ErrorKind, WriteOutcome};
+use server::metadata::settings::TABLE;
 
 const NOTICE: &str = "<!-- Generated. To update: UPDATE_REFERENCE=1 cargo test --workspace --test it docs::reference -->";
 
