@@ -16,10 +16,10 @@
 
 use raft::NodeId;
 use server::Server;
-use server::config::Config;
-use server::metadata::UserChange;
-use server::security::folder::ClusterFolder;
-use server::security::{Operation, Permission, ResourceKind, Rule, UserName};
+use server_core::config::Config;
+use server_core::metadata::UserChange;
+use server_core::security::folder::ClusterFolder;
+use server_core::security::{Operation, Permission, ResourceKind, Rule, UserName};
 use std::hint::black_box;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};

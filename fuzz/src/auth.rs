@@ -4,11 +4,11 @@
 use crate::memory::MemoryBound;
 use jiter::JsonValue;
 use ring::signature::{Ed25519KeyPair, KeyPair};
-use server::config::SettingsFile;
-use server::fuzzing::kafka::{read_bearer, read_plain};
-use server::security::jwt::{self, ExpectedClaims, KeySet};
-use server::security::scram::{Exchange, FirstMessage};
-use server::security::{Mechanism, NameMapping, UserName, Verifier, certificate};
+use server_core::config::SettingsFile;
+use server_core::security::jwt::{self, ExpectedClaims, KeySet};
+use server_core::security::scram::{Exchange, FirstMessage};
+use server_core::security::{Mechanism, NameMapping, UserName, Verifier, certificate};
+use server_kafka::fuzzing::{read_bearer, read_plain};
 use std::path::Path;
 use std::sync::LazyLock;
 

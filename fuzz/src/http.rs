@@ -6,7 +6,7 @@ use crate::memory::MemoryBound;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jiter::JsonValue;
-use server::fuzzing::http::{Body, ReadRecord, entries, heads, records, ticket};
+use server_http::fuzzing::{Body, ReadRecord, entries, heads, records, ticket};
 
 /// The memory bound for parsing records. One input byte can yield an empty record, whose struct is
 /// stored in a growing vector.

@@ -2,9 +2,9 @@
 
 use crate::memory::MemoryBound;
 use raft::{Index, Machine, Position, Term};
-use server::coordinator::CoordinatorMachine;
-use server::metadata::{MetadataMachine, Software};
-use server::partition::PartitionMachine;
+use server_core::coordinator::CoordinatorMachine;
+use server_core::metadata::{MetadataMachine, Software};
+use server_core::partition::PartitionMachine;
 use std::sync::Arc;
 use storage::codec::VALUE_BYTES_MAX;
 

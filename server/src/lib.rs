@@ -10,25 +10,19 @@
 //!   server-core                 the replicated state machines, the settings, and security
 //! ```
 //!
-//! The public API is what this crate re-exports and documents. A method or field that is
-//! `#[doc(hidden)]` and not deprecated exists for the private crates, and may change in any
-//! release.
+//! This crate exports what a program needs to embed a node, as `examples/embedded.rs` does. The
+//! rest of the workspace imports the private crates, whose items can change in any release.
 
-mod api;
 mod server;
 
-#[doc(hidden)]
-pub use api::tier;
-pub use api::{
-    broker, compaction, config, coordinator, error, http, kafka, metadata, partition, process,
-    producers, queue, retention, security, tasks, transaction,
-};
 pub use server::{Cause, Endpoints, Failure, Server, free_port};
 
-/// Entry points for the fuzzer (`fuzz`).
-#[cfg(fuzzing)]
-pub mod fuzzing {
-    pub use server_broker::fuzzing as broker;
-    pub use server_http::fuzzing as http;
-    pub use server_kafka::fuzzing as kafka;
+/// The requests of [`Server::broker`].
+pub mod broker {
+    pub use server_broker::{Fetch, FetchFrom, Freshness, NewTopic, Produce};
+}
+
+/// The settings of a node.
+pub mod config {
+    pub use server_core::config::{Config, InitialMember, KafkaListener};
 }

@@ -42,7 +42,7 @@ use proxy::{Addresses, Listeners};
 use recorder::Recorder;
 use report::Report;
 use run::Run;
-use server::security::terminal::escape_line;
+use server_core::security::terminal::escape_line;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
@@ -88,7 +88,7 @@ async fn test(args: &ChaosArgs, output: &mut Output) -> Result<Exit, Failure> {
     if args.faults.contains(&FaultKind::Isolate) && !CAN_ISOLATE {
         return Err(Failure::new(Exit::Usage, "isolating a node needs Linux"));
     }
-    server::process::raise_open_file_limit();
+    server_core::process::raise_open_file_limit();
     let mut signals = ShutdownSignals::listen()?;
     let (listeners, addresses) = Listeners::bind(args.demo_ports).await?;
     report::prepare(&args.report)?;

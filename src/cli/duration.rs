@@ -1,7 +1,7 @@
 //! Parses durations on the command line: `500ms`, `30s`, `2m`, `1h`, `7d`. A bare number means
 //! seconds.
 
-use server::config::units;
+use server_core::config::units;
 use std::time::Duration;
 
 /// Parses a duration with units, or a whole number of seconds. The error lists the usual forms.

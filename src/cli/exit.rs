@@ -83,7 +83,7 @@ impl From<Exit> for ExitCode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use server::error::ErrorKind;
+    use server_core::error::ErrorKind;
 
     #[test]
     fn every_error_of_the_table_has_its_exit_code() {

@@ -6,8 +6,8 @@ use super::hint;
 use client::producer::SendError;
 use client::{Error, NoResponseCause};
 use serde::Serialize;
-use server::error::WriteOutcome;
-use server::security::terminal::escape_line;
+use server_core::error::WriteOutcome;
+use server_core::security::terminal::escape_line;
 use std::io;
 
 /// The error that a failed command returns.

@@ -72,7 +72,7 @@ fn for_rejection(error: &ErrorBody) -> Option<&'static str> {
             "this broker uses TLS: pass the cluster's CA certificate with --ca, or prefix the address with https://",
         );
     }
-    if error.message.contains(server::tier::MESSAGE_PREFIX) {
+    if error.message.contains(server_core::tier::MESSAGE_PREFIX) {
         return Some(
             "`ottla cluster health` shows which nodes cannot use their --tier-location, and which offsets are unreadable",
         );

@@ -15,7 +15,7 @@ use clap::ValueEnum;
 use indicatif::{ProgressBar, ProgressStyle};
 use rustix::fs::{FileType, fstat};
 use serde::Serialize;
-use server::security::terminal::{escape_json, escape_line, escape_text};
+use server_core::security::terminal::{escape_json, escape_line, escape_text};
 use std::future::Future;
 use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 use std::time::Duration;

@@ -13,7 +13,7 @@ use futures::future::join_all;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
-use server::security::tls::provider;
+use server_core::security::tls::provider;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;

@@ -25,7 +25,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::value::RawValue;
-use server::http::{decoded, objects};
+use server_http::{decoded, objects};
 use std::borrow::Cow;
 
 /// A record that can be printed, whether it is owned or borrowed from a batch.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 pub(crate) use copy::text::{Count, Size, pluralize, to_f64};
-pub(crate) use server::config::units::{bytes as parse_bytes, size as parse};
+pub(crate) use server_core::config::units::{bytes as parse_bytes, size as parse};
 
 /// Returns the rate per second. The elapsed time counts as at least a microsecond, so the result is
 /// finite.

@@ -1,7 +1,7 @@
 //! Text tables with aligned columns and no borders, so that tools such as `awk` can parse them.
 
 use comfy_table::{CellAlignment, presets};
-use server::security::terminal::escape_line;
+use server_core::security::terminal::escape_line;
 
 /// A table that grows row by row.
 pub(crate) struct Table(comfy_table::Table);

@@ -8,8 +8,8 @@ use clap::Subcommand;
 use client::Client;
 use protocol::api::SettingView;
 use serde::Serialize;
-use server::config::{ExplainedSetting, explain, nearest, plain_value, setting_names};
-use server::metadata::settings::TABLE;
+use server_core::config::{ExplainedSetting, explain, nearest, plain_value, setting_names};
+use server_core::metadata::settings::TABLE;
 use std::collections::BTreeMap;
 
 /// The subcommands of `ottla config`.

@@ -30,7 +30,7 @@ use copy::transfer::source::parse_topic_name;
 use defaults::TopicDefaults;
 use protocol::TopicName;
 use serde::Serialize;
-use server::config::{LIVE, check_live, plain_value};
+use server_core::config::{LIVE, check_live, plain_value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 

@@ -12,7 +12,7 @@ use clap::Args;
 use protocol::batch::RecordBatch;
 use raft::{Member, read_membership, read_vote};
 use serde::Serialize;
-use server::metadata::{Identity, Image};
+use server_core::metadata::{Identity, Image};
 use std::collections::BTreeSet;
 use std::io;
 use storage::{EntryKind, GroupId, Log};

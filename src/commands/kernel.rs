@@ -1,6 +1,6 @@
 //! Checks that the kernel reports failed writes, on which every acknowledgement depends.
 
-use server::process::Kernel;
+use server_core::process::Kernel;
 
 /// The first Linux version whose `fdatasync` reports every writeback error. Since 4.13 each open
 /// descriptor sees an error, and since 4.17 a descriptor also sees an unreported error from before

@@ -15,7 +15,7 @@ use clap::{Args, Subcommand};
 use protocol::batch::{Decision, RecordBatch};
 use protocol::{PartitionId, TopicName};
 use serde::Serialize;
-use server::config::DECOMPRESSED_BATCH_BYTES_MAX;
+use server_core::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use std::io;
 use storage::{GroupId, Log, Offset, Salvage, Term};
 

@@ -23,7 +23,7 @@ use protocol::api::{RecoveryReport, RecoveryRequest};
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use server::tier::StoredPartition;
+use server_broker::StoredPartition;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;

@@ -8,7 +8,7 @@ use crate::cli::output::Output;
 use crate::cli::table::Table;
 use clap::Args;
 use serde::Serialize;
-use server::metadata::{Identity, METADATA_GROUP};
+use server_core::metadata::{Identity, METADATA_GROUP};
 use std::io;
 use uuid::Uuid;
 

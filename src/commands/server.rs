@@ -15,11 +15,10 @@ use crate::is_stderr_coloured;
 use clap::FromArgMatches;
 use clap::parser::ValueSource;
 use pod::{Pod, PodArgs};
-use server::config::{
-    Config, KafkaListener, LIVE, LiveConfig, LogFormat, MemoryBudgets, SettingsFile,
-};
-use server::tier::ObjectStore;
 use server::{Cause, Failure, Server};
+use server_core::config::{Config, KafkaListener, LIVE, LiveConfig, LogFormat, SettingsFile};
+use server_core::memory::MemoryBudgets;
+use server_core::tier::ObjectStore;
 use std::convert::Infallible;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -99,11 +98,11 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
     {
         tracing::warn!("{advice}");
     }
-    if let Some(problem) = kernel::problem(&server::process::kernel()) {
+    if let Some(problem) = kernel::problem(&server_core::process::kernel()) {
         tracing::warn!("{problem}");
     }
     // Each partition needs at least one open file.
-    server::process::raise_open_file_limit();
+    server_core::process::raise_open_file_limit();
     limit_core_dumps(&config);
     let pod = match Box::pin(Pod::prepare(&args.pod, &mut config)).await {
         Ok(pod) => pod,
@@ -312,7 +311,7 @@ fn exit_immediately(exit: Exit) -> ! {
 /// sends them.
 fn limit_core_dumps(config: &Config) {
     if config.secure.is_some()
-        && let Err(error) = server::process::restrict_core_dumps()
+        && let Err(error) = server_core::process::restrict_core_dumps()
     {
         tracing::warn!(%error, "cannot restrict core dumps, so a dump of this node would contain its keys");
     }

@@ -3,7 +3,7 @@
 use bucket::{ErrorKind, Objects};
 use bytes::Bytes;
 use futures::{FutureExt, TryFutureExt};
-use server::tier::{ObjectStore, StoreError, StoreResult};
+use server_core::tier::{ObjectStore, StoreError, StoreResult};
 use std::fs;
 use std::ops::Range;
 use std::path::{Component, Path, PathBuf};

@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use client::{Client, Error, TransactionQuery};
 use protocol::ErrorKind;
 use protocol::api::{TransactionState, TransactionSummary, TransactionView};
-use server::security::terminal::escape_line;
+use server_core::security::terminal::escape_line;
 use std::time::Duration;
 
 /// The maximum number of ids that one request lists.

@@ -11,8 +11,8 @@ use client::{AccessDecision, AccessRule, Client, UserUpdate};
 use copy::acl::{format_acl, validate_acl};
 use protocol::api::UserView;
 use protocol::levels::DELETED_USERS_LEVEL;
-use server::security::rule::CLUSTER;
-use server::security::{Operation, ResourceKind, UserName};
+use server_core::security::rule::CLUSTER;
+use server_core::security::{Operation, ResourceKind, UserName};
 use std::path::PathBuf;
 
 /// The subcommands of `ottla user`.

@@ -3,7 +3,7 @@
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use server::config::FEATURE_LEVEL;
+use server_core::config::FEATURE_LEVEL;
 
 /// Prints the version. The JSON form adds the highest feature level that this build supports.
 pub(crate) fn run(output: &mut Output) -> Result<Exit, Failure> {

@@ -5,7 +5,7 @@ use crate::harness::cli::ottla;
 use crate::harness::embedded::{Cluster, stable_leaders};
 use crate::kafka::inbox::KeyedProducer;
 use serde_json::{Value, json};
-use server::process;
+use server_core::process;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 use std::alloc::System;
 use std::fmt::Write as _;

@@ -26,8 +26,7 @@
 //!   metrics, memory ── this node's counters and memory accounting
 //! ```
 //!
-//! This crate is private to the workspace; the `server` crate describes which of its items are
-//! public.
+//! This crate is private to the workspace. Other programs use the `server` crate.
 
 #![allow(missing_docs, reason = "the crate is private to the workspace")]
 

@@ -17,8 +17,7 @@
 //!   config error loss process records tasks
 //! ```
 //!
-//! This crate is private to the workspace; the `server` crate describes which of its items are
-//! public.
+//! This crate is private to the workspace. Other programs use the `server` crate.
 
 #![allow(missing_docs, reason = "the crate is private to the workspace")]
 

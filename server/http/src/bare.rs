@@ -1,5 +1,5 @@
 //! A minimal HTTP server, the baseline of `ottla bench`. It uses the same HTTP libraries as the
-//! broker's server, and is part of this crate's public API.
+//! broker's server.
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;

@@ -30,8 +30,7 @@
 //! Any node can serve any request, because the broker forwards to other nodes as needed. Routes are
 //! registered with `routes!`, so that each one appears in the OpenAPI description.
 //!
-//! This crate is private to the workspace; the `server` crate describes which of its items are
-//! public.
+//! This crate is private to the workspace. Other programs use the `server` crate.
 
 #![cfg_attr(
     test,

@@ -16,8 +16,7 @@
 //! requests are not forwarded. A response instead identifies the new leader and its address
 //! (KIP-951). Any node serves admin requests.
 //!
-//! This crate is private to the workspace; the `server` crate describes which of its items are
-//! public.
+//! This crate is private to the workspace. Other programs use the `server` crate.
 
 mod api;
 mod audit;

@@ -8,7 +8,7 @@ use futures::FutureExt;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use server::tier::{ObjectStore, StoreError, StoreResult};
+use server_core::tier::{ObjectStore, StoreError, StoreResult};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;

@@ -21,7 +21,7 @@ use crate::cli::failure::Failure;
 use client::ErrorBody;
 use protocol::kafka::ErrorCode;
 use protocol::kafka::produce::PartitionProduceResponse;
-use server::error::WriteOutcome;
+use server_core::error::WriteOutcome;
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;

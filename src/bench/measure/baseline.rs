@@ -15,7 +15,7 @@ use crate::cli::failure::Failure;
 use crate::cli::size::to_f64;
 use bytes::Bytes;
 use serde::Serialize;
-use server::http::bare;
+use server_http::bare;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;

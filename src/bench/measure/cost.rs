@@ -11,7 +11,7 @@ use crate::bench::nodes::TemporaryCluster;
 use crate::bench::wire::target::Target;
 use crate::cli::size::to_f64;
 use serde::Serialize;
-use server::process;
+use server_core::process;
 use std::time::Duration;
 
 /// A snapshot of the resource counters.

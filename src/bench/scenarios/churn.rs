@@ -13,7 +13,7 @@ use futures::future::try_join_all;
 use protocol::TopicName;
 use reqwest::Method;
 use serde::Serialize;
-use server::process;
+use server_core::process;
 use tokio::time::Instant;
 
 /// The number of topics that are created and deleted concurrently.

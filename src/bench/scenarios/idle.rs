@@ -13,7 +13,7 @@ use client::{Client, NewTopic};
 use protocol::TopicName;
 use rustix::process::Signal;
 use serde::Serialize;
-use server::process;
+use server_core::process;
 use std::time::Duration;
 use tokio::time::{Instant, interval, sleep};
 

@@ -24,7 +24,7 @@ use crate::cli::size::rate;
 use client::queue::QueueSpec;
 use client::{Backoff, Client};
 use protocol::api::QueueView;
-use server::process;
+use server_core::process;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

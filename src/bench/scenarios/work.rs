@@ -21,7 +21,7 @@ use crate::cli::size::to_f64;
 use crate::cli::table::Table;
 use client::Client;
 use serde::Serialize;
-use server::process;
+use server_core::process;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

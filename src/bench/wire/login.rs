@@ -10,7 +10,7 @@ use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
-use server::security::tls::provider;
+use server_core::security::tls::provider;
 use std::io;
 use std::net::Ipv4Addr;
 use std::sync::Arc;

@@ -5,7 +5,7 @@ use super::timeline;
 use crate::chaos::history::{History, clock};
 use crate::chaos::verdict::{Conclusion, Finding};
 use maud::{DOCTYPE, Markup, PreEscaped, html};
-use server::security::terminal::{escape_line, escape_text};
+use server_core::security::terminal::{escape_line, escape_text};
 
 pub(super) fn render(report: &Report, history: &History) -> String {
     let verdict = &report.verdict;

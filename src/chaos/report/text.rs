@@ -2,7 +2,7 @@
 
 use super::summary::Report;
 use crate::chaos::verdict::{Conclusion, Finding, FindingKind};
-use server::security::terminal::escape_line;
+use server_core::security::terminal::escape_line;
 
 /// The number of lines, and of characters in each, that are shown from the end of an output.
 const OUTPUT_LINES: usize = 8;

@@ -5,7 +5,7 @@ use crate::chaos::proxy::NODES;
 use crate::chaos::verdict::Verdict;
 use crate::cli::size::to_f64;
 use maud::{Markup, html};
-use server::security::terminal::escape_line;
+use server_core::security::terminal::escape_line;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

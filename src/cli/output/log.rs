@@ -1,15 +1,15 @@
 //! Log formats that keep untrusted text on its own line and free of terminal controls.
 
 use super::log_queue::QueuedStderr;
-use server::security::terminal::{escape_bytes, escape_json, escape_line};
+use server_core::security::terminal::{escape_bytes, escape_json, escape_line};
 use std::io::{self, Write};
 use tracing::Metadata;
 use tracing_subscriber::field::MakeExt as _;
 use tracing_subscriber::fmt::format::debug_fn;
 use tracing_subscriber::fmt::{FormatFields, MakeWriter};
 
-/// The prefixes of the server's modules: the public path, and the path in the private crate, which
-/// is the target of their events. The first match applies.
+/// The prefixes of the server's modules: the documented path, and the path in the private crate,
+/// which is the target of their events. The first match applies.
 const MODULE_PREFIXES: [(&str, &str); 5] = [
     ("server::metrics", "server_http::node_metrics"),
     ("server::broker", "server_broker"),
@@ -25,7 +25,7 @@ pub(crate) fn private_target(module: &str) -> Option<String> {
         .find_map(|(public, private)| Some(format!("{private}{}", module.strip_prefix(public)?)))
 }
 
-/// Returns the public path of the module that logs under `target`, if the two differ.
+/// Returns the documented path of the module that logs under `target`, if the two differ.
 fn public_module(target: &str) -> Option<String> {
     MODULE_PREFIXES
         .iter()

@@ -4,7 +4,7 @@
 use super::ParsedRecord;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use server::http::objects;
+use server_http::objects;
 use std::borrow::Cow;
 
 #[derive(Deserialize)]

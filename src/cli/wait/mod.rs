@@ -21,7 +21,7 @@ use super::failure::Failure;
 use super::output::stderr;
 use client::{Client, PendingCalls};
 use parking_lot::Mutex;
-use server::security::terminal::escape_line;
+use server_core::security::terminal::escape_line;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::task::JoinSet;

@@ -16,7 +16,7 @@ use crate::commands::topic;
 use client::consumer::{AutoOffsetReset, Delay, Record, StartPosition};
 use client::{Client, Consumer, Isolation};
 use protocol::{TopicName, TopicPartition};
-use server::coordinator::GroupName;
+use server_core::coordinator::GroupName;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -31,7 +31,7 @@ use client::{Client, Isolation};
 use printer::{PrintArgs, RecordPrinter};
 use protocol::TopicName;
 use selection::{Selection, Topics};
-use server::coordinator::GroupName;
+use server_core::coordinator::GroupName;
 
 /// Flags of `ottla consume`.
 #[derive(Debug, Args)]
@@ -125,7 +125,7 @@ pub(crate) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     // Each concurrent request needs a connection, and the usual soft limit is 1,024 descriptors.
-    server::process::raise_open_file_limit();
+    server_core::process::raise_open_file_limit();
     let rack = args.rack.as_deref().unwrap_or_default();
     let client = &client.with_isolation(args.isolation).with_rack(rack);
     let printer = RecordPrinter::new(&args.print, client, output)?;

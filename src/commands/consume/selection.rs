@@ -8,7 +8,7 @@ use client::Client;
 use protocol::api::TopicSummary;
 use protocol::{PartitionId, TopicName};
 use regex_lite::Regex;
-use server::coordinator::TopicPattern;
+use server_core::coordinator::TopicPattern;
 use std::collections::BTreeSet;
 use uuid::Uuid;
 

@@ -4,7 +4,7 @@ use super::clock;
 use crate::cli::escapes;
 use crate::cli::output::Output;
 use crate::cli::record::PrintableRecord;
-use server::security::terminal::{escape_bytes, escape_line, escape_text};
+use server_core::security::terminal::{escape_bytes, escape_line, escape_text};
 use std::borrow::Cow;
 use std::io::{self, Write as _};
 use std::str::FromStr;

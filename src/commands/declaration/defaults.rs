@@ -5,8 +5,8 @@ use super::{Declaration, Desired};
 use copy::declaration::REGISTRY_TOPIC;
 use copy::transfer::plan::built_in;
 use protocol::api::SettingView;
-use server::config::check_live;
-use server::metadata::settings::{Setting, Settings};
+use server_core::config::check_live;
+use server_core::metadata::settings::{Setting, Settings};
 use std::collections::BTreeMap;
 
 /// The broker setting with the partition count of topics that specify none.

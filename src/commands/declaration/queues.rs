@@ -11,8 +11,8 @@ use client::{Client, Error};
 use copy::transfer::queue_plan::{QueueStep, setting_changes};
 use copy::transfer::source::parse_topic_name;
 use protocol::levels::QUEUES_LEVEL;
-use server::metadata::Settings;
-use server::queue::names;
+use server_core::metadata::Settings;
+use server_core::queue::names;
 use std::collections::BTreeSet;
 
 /// Returns one step for each declared queue that differs. A queue loses its unlisted topics only

@@ -15,11 +15,11 @@ use copy::transfer::cluster_state::format_quota_entity;
 use protocol::api::PlaceView;
 use protocol::{PARTITIONS_MAX, TopicName};
 use reqwest::Method;
-use server::broker::REPLICATION_FACTORS;
-use server::config::check_live;
-use server::metadata::settings::{self, check_together};
-use server::security::UserName;
-use server::security::quota::{Quota, QuotaOwner};
+use server_broker::REPLICATION_FACTORS;
+use server_core::config::check_live;
+use server_core::metadata::settings::{self, check_together};
+use server_core::security::UserName;
+use server_core::security::quota::{Quota, QuotaOwner};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of problems that an error lists.

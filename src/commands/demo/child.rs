@@ -5,7 +5,7 @@ use super::state::State;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
-use server::config::WebOrigin;
+use server_core::config::WebOrigin;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};

@@ -5,7 +5,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use client::{Client, Security};
 use raft::NodeId;
-use server::security::folder::{ADMIN_PASSWORD, AUTHORITY, ClusterFolder};
+use server_core::security::folder::{ADMIN_PASSWORD, AUTHORITY, ClusterFolder};
 use std::path::Path;
 use std::time::Duration;
 use uuid::Uuid;

@@ -53,7 +53,7 @@ use control::server::{ControlServer, PendingAction};
 use control::socket::DataLock;
 use credentials::{admin_client, init_security};
 use plan::Ports;
-use server::config::WebOrigin;
+use server_core::config::WebOrigin;
 use state::DemoStatus;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -191,7 +191,7 @@ async fn start_nodes(args: &DemoArgs) -> Result<Supervisor, Failure> {
         init_security(&plan, data)?;
     }
     // The proxies need two descriptors for each connection.
-    server::process::raise_open_file_limit();
+    server_core::process::raise_open_file_limit();
     let options = NodeOptions {
         engine: args.engine.clone(),
         tier_location: args.tier_location.clone(),

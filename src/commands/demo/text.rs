@@ -5,7 +5,7 @@ use super::state::{DemoStatus, NodeStatus, State};
 use crate::cli::program;
 use crate::cli::table::Table;
 use crate::commands::security::export_line;
-use server::security::folder::{ADMIN_PASSWORD, AUTHORITY};
+use server_core::security::folder::{ADMIN_PASSWORD, AUTHORITY};
 
 /// Returns the addresses of a demo that has started, and example commands.
 pub(super) fn started(demo: &DemoStatus) -> String {

@@ -8,7 +8,7 @@ use client::Client;
 use copy::text::first_names;
 use protocol::api::{ClusterView, Inventory, InventoryTopic};
 use raft::Acks;
-use server::metadata::Settings;
+use server_core::metadata::Settings;
 use storage::FlushPolicy;
 
 /// The subject of all findings.

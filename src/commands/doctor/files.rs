@@ -6,7 +6,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::commands::exposure::Content;
 use clap::{Args, FromArgMatches};
-use server::config::SettingsFile;
+use server_core::config::SettingsFile;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::thread;

@@ -5,8 +5,8 @@ use crate::cli::size::Size;
 use client::{Call, Client};
 use futures::future::join_all;
 use protocol::api::ClusterView;
-use server::config::MemoryLimit;
-use server::process;
+use server_core::memory::MemoryLimit;
+use server_core::process;
 
 /// The free memory below which a node that assumes the whole machine risks being killed, in bytes.
 const FREE_BYTES_MIN: u64 = 1 << 30;

@@ -9,7 +9,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
 use clap::Subcommand;
-use server::config::sample;
+use server_core::config::sample;
 use std::fs;
 use std::path::PathBuf;
 

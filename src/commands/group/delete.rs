@@ -4,7 +4,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use client::Client;
-use server::coordinator::GroupName;
+use server_core::coordinator::GroupName;
 
 /// Flags of `ottla group delete`.
 #[derive(Debug, clap::Args)]

@@ -9,7 +9,7 @@ use crate::cli::table::Table;
 use crate::commands::held_back;
 use client::Client;
 use protocol::api::{GroupView, PlaceView};
-use server::coordinator::GroupName;
+use server_core::coordinator::GroupName;
 use std::collections::BTreeMap;
 
 /// Flags of `ottla group describe`.

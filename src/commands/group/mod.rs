@@ -14,8 +14,8 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use clap::Subcommand;
 use client::{Client, Error};
-use server::config::nearest;
-use server::coordinator::GroupName;
+use server_core::config::nearest;
+use server_core::coordinator::GroupName;
 
 /// The subcommands of `ottla group`.
 #[derive(Debug, Subcommand)]

@@ -11,7 +11,7 @@ use crate::commands::{held_back, topic};
 use client::{Client, Reset, ResetTo};
 use protocol::TopicName;
 use protocol::api::ResetRow;
-use server::coordinator::GroupName;
+use server_core::coordinator::GroupName;
 
 /// Flags of `ottla group reset`.
 #[derive(Debug, clap::Args)]

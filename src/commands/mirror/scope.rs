@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use copy::TopicPattern;
 use copy::mirror::{LossKind, Source};
-use server::security::NameMapping;
+use server_core::security::NameMapping;
 
 #[derive(Debug, Args)]
 pub(super) struct ScopeArgs {

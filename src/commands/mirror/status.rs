@@ -9,7 +9,7 @@ use clap::Args;
 use client::Client;
 use copy::{TopicPattern, mirror};
 use protocol::api::MirrorView;
-use server::security::terminal::escape_line;
+use server_core::security::terminal::escape_line;
 
 /// Flags of `ottla mirror status`.
 #[derive(Debug, Args)]

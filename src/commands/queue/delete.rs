@@ -5,7 +5,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::commands::at_risk;
 use client::{Client, TopicName};
-use server::security::terminal::escape_line;
+use server_core::security::terminal::escape_line;
 
 /// Flags of `ottla queue delete`.
 #[derive(Debug, clap::Args)]

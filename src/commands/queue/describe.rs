@@ -11,8 +11,8 @@ use client::Client;
 use client::queue::WithTiming;
 use jiff::Timestamp;
 use protocol::api::{QueuePartitionView, QueueSummary, QueueView};
-use server::queue::QUEUE_SETTINGS;
-use server::security::terminal::escape_line;
+use server_core::queue::QUEUE_SETTINGS;
+use server_core::security::terminal::escape_line;
 
 /// Flags of `ottla queue describe`.
 #[derive(Debug, clap::Args)]

@@ -23,7 +23,7 @@ use client::{Client, TopicName};
 use protocol::ErrorKind;
 use protocol::api::QueueSummary;
 use protocol::levels::QUEUES_LEVEL;
-use server::coordinator::GroupName;
+use server_core::coordinator::GroupName;
 
 /// The subcommands of `ottla queue`.
 #[derive(Debug, Subcommand)]

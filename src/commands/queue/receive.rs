@@ -11,7 +11,7 @@ use client::Client;
 use client::consumer::Record;
 use client::queue::{Job, Receive};
 use serde::Serialize;
-use server::security::terminal::escape_line;
+use server_core::security::terminal::escape_line;
 use std::time::Duration;
 use tokio::time::Instant;
 

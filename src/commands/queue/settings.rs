@@ -7,8 +7,8 @@ use crate::commands::topic;
 use client::TopicName;
 use client::queue::{QueueSpec, QueueStart};
 use copy::declaration::parse_setting_name;
-use server::config::plain_value;
-use server::queue::{SettingChanges, names};
+use server_core::config::plain_value;
+use server_core::queue::{SettingChanges, names};
 use std::time::Duration;
 
 /// The settings of a queue, and where it starts in new topics.

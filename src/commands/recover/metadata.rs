@@ -8,10 +8,10 @@ use crate::commands::offline::DataArgs;
 use clap::Args;
 use raft::NodeId;
 use serde_json::{Value, json};
-use server::broker::{
+use server_broker::{
     MetadataRecovery, MetadataReport, check_rejoin, rejoin_metadata, unknown_logs,
 };
-use server::metadata::{Identity, identity};
+use server_core::metadata::{Identity, identity};
 use std::io;
 use storage::Store;
 use uuid::Uuid;

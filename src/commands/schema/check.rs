@@ -7,7 +7,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use serde::Deserialize;
 use serde_json::json;
-use server::security::terminal::escape_line;
+use server_core::security::terminal::escape_line;
 
 /// Flags of `ottla schema check`.
 #[derive(Debug, clap::Args)]

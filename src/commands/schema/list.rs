@@ -5,7 +5,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
 use protocol::path::segment;
-use server::security::terminal::escape_line;
+use server_core::security::terminal::escape_line;
 
 /// Flags of `ottla schema list`.
 #[derive(Debug, clap::Args)]

@@ -5,7 +5,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::table::Table;
 use clap::Args;
-use server::security::folder::{CertificateRecord, ClusterFolder};
+use server_core::security::folder::{CertificateRecord, ClusterFolder};
 use std::path::PathBuf;
 
 /// Flags of `ottla security list`.

@@ -8,8 +8,8 @@ use crate::cli::program;
 use clap::{Args, ValueEnum};
 use client::Client;
 use serde::Serialize;
-use server::security::folder::{CaReplacement, ClusterFolder};
-use server::security::tls::BrokerCertificates;
+use server_core::security::folder::{CaReplacement, ClusterFolder};
+use server_core::security::tls::BrokerCertificates;
 use std::path::PathBuf;
 
 const COPY_HINT: &str =

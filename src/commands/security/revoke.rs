@@ -4,8 +4,8 @@ use super::{NodeNames, io_failure, parse_user_name};
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use clap::Args;
-use server::security::certificate::Holder;
-use server::security::folder::{ClusterFolder, Revocation};
+use server_core::security::certificate::Holder;
+use server_core::security::folder::{ClusterFolder, Revocation};
 use std::io;
 use std::path::PathBuf;
 

@@ -8,7 +8,7 @@ use client::{Client, NewTopic};
 use protocol::TopicName;
 use protocol::api::{TopicSummary, TopicView};
 use serde::Serialize;
-use server::metadata::settings::is_satisfied;
+use server_core::metadata::settings::is_satisfied;
 use std::collections::BTreeMap;
 
 /// Flags of `ottla topic create`.

@@ -22,7 +22,7 @@ use client::{Client, Error};
 use copy::text::first_names;
 use protocol::TopicName;
 use protocol::api::TopicView;
-use server::config::nearest;
+use server_core::config::nearest;
 
 /// The subcommands of `ottla topic`.
 #[derive(Debug, Subcommand)]

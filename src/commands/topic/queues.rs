@@ -5,7 +5,7 @@ use crate::cli::output::Output;
 use crate::cli::size::pluralize;
 use client::Client;
 use protocol::api::{QueueCounts, QueueSummary};
-use server::security::terminal::escape_line;
+use server_core::security::terminal::escape_line;
 use std::time::Duration;
 use tokio::time::timeout;
 

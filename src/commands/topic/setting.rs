@@ -1,6 +1,6 @@
 //! Parses the `name=value` argument of `--set`.
 
-use server::config::plain_value;
+use server_core::config::plain_value;
 use std::str::FromStr;
 
 /// A setting and its value.

@@ -5,7 +5,8 @@ use crate::cli::table::Table;
 use client::{Call, Client};
 use protocol::api::TopicView;
 use serde::Deserialize;
-use server::tier::{PartitionTierStatus, STALE_GENERATION, UnreadableOffsets};
+use server_broker::{PartitionTierStatus, UnreadableOffsets};
+use server_core::tier::STALE_GENERATION;
 
 /// The tiered partitions of a topic whose leaders have responded, and their problems.
 #[derive(Default)]

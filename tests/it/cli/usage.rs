@@ -179,5 +179,5 @@ fn the_version_is_printed_as_text_and_as_json() {
         serde_json::from_slice(&run_without_cluster(&["version", "--format", "json"]).stdout)
             .unwrap();
     assert_eq!(json["version"], version);
-    assert_eq!(json["feature_level"], server::config::FEATURE_LEVEL);
+    assert_eq!(json["feature_level"], server_core::config::FEATURE_LEVEL);
 }

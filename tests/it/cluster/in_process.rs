@@ -7,12 +7,12 @@ use protocol::{ErrorKind, PartitionId};
 use raft::{Acks, Offset};
 use reqwest::{Method, StatusCode};
 use server::Server;
-use server::broker::BLOCKING_AGE_MS;
-use server::broker::{
-    Created, Durability, Fetch, FetchFrom, Fetched, Freshness, NewTopic, Produce, Produced,
+use server_broker::{
+    BLOCKING_AGE_MS, Created, Durability, Fetch, FetchFrom, Fetched, Freshness, NewTopic, Produce,
+    Produced,
 };
-use server::config::{Config, Engine};
-use server::error::Error;
+use server_core::config::{Config, Engine};
+use server_core::error::Error;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;

@@ -6,7 +6,7 @@ use crate::harness::cli::ottla_json;
 use crate::harness::load::Load;
 use crate::harness::{Cluster, eventually};
 use serde_json::{Value, json};
-use server::config::FEATURE_LEVEL;
+use server_core::config::FEATURE_LEVEL;
 
 const OLD_LEVEL: u32 = FEATURE_LEVEL;
 const NEW_LEVEL: u32 = FEATURE_LEVEL + 1;

@@ -91,7 +91,7 @@ async fn assert_opens_without_loss(release: Release, layout: Layout) {
 
     // The repeated requests appended nothing, and finishing the upgrade loses nothing.
     let level = deployment.run_json("cluster finalize").await["feature_level"].take();
-    assert_eq!(level, server::config::FEATURE_LEVEL);
+    assert_eq!(level, server_core::config::FEATURE_LEVEL);
     deployment.stop().await;
     deployment.start().await;
     assert_contains(

@@ -7,7 +7,7 @@ use super::capture::capture_target;
 use super::deployment::release_dir;
 use crate::security::life_cycle::folder::{Folder, verdict};
 use crate::security::life_cycle::pki::{Identity, holder};
-use server::security::folder::ClusterFolder;
+use server_core::security::folder::ClusterFolder;
 use std::fs;
 use std::path::Path;
 use std::process::Command;

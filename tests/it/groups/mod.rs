@@ -12,10 +12,10 @@ use crate::harness::broker::{
 use crate::harness::embedded::{Cluster, eventually};
 use futures::future::join_all;
 use protocol::{ErrorKind, TopicPartition};
-use server::broker::{
+use server_broker::{
     Broker, CommitOffsets, JoinGroup, NewOffset, OffsetReset, ResetOffsets, ResetTo, SeekTo,
 };
-use server::coordinator::{Committer, InstanceId, Subscription, TopicPattern};
+use server_core::coordinator::{Committer, InstanceId, Subscription, TopicPattern};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

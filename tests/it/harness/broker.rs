@@ -4,14 +4,14 @@ use super::embedded::{Cluster, DEADLINE, eventually};
 use super::records::batch_of;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use raft::Acks;
-use server::broker::{
+use server_broker::{
     Broker, CommitOffsets, Heartbeat, JoinGroup, NewOffset, NewTopic, OffsetReset, Poll, Polled,
     Produce, Receipt,
 };
-use server::coordinator::{
+use server_core::coordinator::{
     Committer, Delivery, GroupName, MemberAssignment, MemberId, Subscription,
 };
-use server::error::Error;
+use server_core::error::Error;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;

@@ -8,7 +8,7 @@ use crate::observability::memory::bodies_bytes;
 use protocol::ErrorKind;
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
-use server::http::{HostPolicy, Limits};
+use server_http::{HostPolicy, Limits};
 use std::io::Write;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -141,7 +141,7 @@ async fn a_cross_origin_request_cannot_change_state() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_get_that_advances_a_consumer_is_treated_as_state_changing() {
-    let openapi = serde_json::to_value(server::http::description()).unwrap();
+    let openapi = serde_json::to_value(server_http::description()).unwrap();
     let reads_records = |path: &&String| {
         path.ends_with("/records") && (path.contains("/groups/") || path.contains("/consumers/"))
     };

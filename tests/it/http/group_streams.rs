@@ -4,7 +4,7 @@ use crate::harness::embedded::events::EventReader;
 use crate::harness::embedded::{Client, Cluster, HttpServer, eventually, header, start_one_node};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
-use server::http::Limits;
+use server_http::Limits;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

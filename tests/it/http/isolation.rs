@@ -7,7 +7,7 @@ use crate::harness::transactions::TransactionalProducer;
 use crate::http::transactions::stable_page;
 use reqwest::Method;
 use serde_json::{Value, json};
-use server::http::Limits;
+use server_http::Limits;
 use std::time::Duration;
 
 const RECORDS: &str = "/v1/topics/t/partitions/0/records";

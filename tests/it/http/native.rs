@@ -7,7 +7,7 @@ use futures::StreamExt;
 use protocol::batch::{BatchBuilder, Compression, Record, RecordBatch};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
-use server::http::Limits;
+use server_http::Limits;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinHandle;

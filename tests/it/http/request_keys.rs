@@ -150,7 +150,7 @@ async fn keys_from_an_earlier_feature_level_deduplicate_and_hide_no_other_record
     };
     check(&client).await;
 
-    cluster.configs[0].feature_level = server::config::FEATURE_LEVEL;
+    cluster.configs[0].feature_level = server_core::config::FEATURE_LEVEL;
     let client = restart(&mut cluster).await;
     eventually("the level is raised", async || {
         send(client.line("POST /v1/cluster/finalize", &Value::Null)).await;

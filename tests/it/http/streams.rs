@@ -6,7 +6,7 @@ use crate::harness::embedded::{Client, HttpServer, eventually, start_one_node};
 use crate::harness::http::metric_value;
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
-use server::http::Limits;
+use server_http::Limits;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;

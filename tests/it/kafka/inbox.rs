@@ -104,7 +104,7 @@ async fn batches_that_share_rounds_and_waves_keep_the_order_of_their_requests() 
 async fn a_kafka_producer_cannot_take_the_id_of_an_idempotency_key() {
     let cluster = Cluster::start(1).await;
     let mut producer = KeyedProducer::start(&cluster, 3).await;
-    producer.id = server::producers::ProducerId::one_shot(b"order-17").get();
+    producer.id = server_core::producers::ProducerId::one_shot(b"order-17").get();
     let request = producer.request(1);
     let response = producer.connection.call(VERSION, &request).await;
     assert_eq!(

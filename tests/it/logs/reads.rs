@@ -9,7 +9,7 @@ use futures::future::join_all;
 use protocol::batch::RecordBatch;
 use protocol::kafka::fetch::{Partition, Request};
 use serde_json::{Value, json};
-use server::process;
+use server_core::process;
 use std::time::Instant;
 
 const PARTITIONS: i32 = 12;

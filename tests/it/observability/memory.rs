@@ -4,7 +4,7 @@
 use crate::harness::embedded::{Client, Cluster, eventually};
 use reqwest::{Method, StatusCode};
 use serde_json::json;
-use server::config::Engine;
+use server_core::config::Engine;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the values of a metric, keyed by the `part` label.

@@ -6,7 +6,7 @@ use crate::harness::http::values;
 use futures::future::join_all;
 use protocol::ErrorKind;
 use serde_json::{Value, json};
-use server::http::Limits;
+use server_http::Limits;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_receive_returns_whole_records_and_acknowledges_earlier_ones() {

@@ -4,7 +4,7 @@ use super::worker::Worker;
 use crate::harness::embedded::Cluster;
 use crate::harness::embedded::late::LateCall;
 use serde_json::{Value, json};
-use server::queue::DeliveryReceipt;
+use server_core::queue::DeliveryReceipt;
 
 /// The kind of the call that forwards a decision.
 const SETTLE_KIND: u8 = 98;

@@ -3,7 +3,7 @@
 use super::worker::{Worker, each, start_with_queue};
 use crate::harness::embedded::HttpServer;
 use serde_json::{Value, json};
-use server::http::Limits;
+use server_http::Limits;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_request_names_its_mistake_and_changes_nothing() {

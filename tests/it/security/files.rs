@@ -7,8 +7,8 @@ use crate::harness::DEADLINE;
 use client::{Client, Security};
 use raft::NodeId;
 use serde_json::json;
-use server::security::Tls;
-use server::security::tls::TlsRequirement;
+use server_core::security::Tls;
+use server_core::security::tls::TlsRequirement;
 use std::fs;
 use std::path::Path;
 
@@ -28,7 +28,7 @@ async fn credentials_and_certificates_are_read_however_they_were_saved() {
     };
     let password = dir.join("password");
     let credentials = dir.join("credentials");
-    let node_dir = server::security::folder::ClusterFolder::open(dir).unwrap();
+    let node_dir = server_core::security::folder::ClusterFolder::open(dir).unwrap();
     let node_dir = node_dir.issue_node(NodeId(2), &[]).unwrap();
     for form in 0..3 {
         for name in ["ca.crt", "ca.key", "admin.password", "admin.json"] {

@@ -9,9 +9,9 @@ use raft::{ClusterSecret, NodeId};
 use reqwest::{Certificate, Method, StatusCode};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use server::security::Tls;
-use server::security::folder::ClusterFolder;
-use server::security::tls::TlsRequirement;
+use server_core::security::Tls;
+use server_core::security::folder::ClusterFolder;
+use server_core::security::tls::TlsRequirement;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 use std::sync::Arc;
@@ -484,7 +484,7 @@ async fn a_node_certificate_authenticates_only_its_own_node() {
     handshake(Some(foreign), 2).await.unwrap_err();
     handshake(Some(Arc::new(TrustAnyPeer(tls(&path, 2)))), 2).await.unwrap();
     // A user certificate of this cluster is not valid as a node certificate.
-    let user = server::security::UserName::new("eve").unwrap();
+    let user = server_core::security::UserName::new("eve").unwrap();
     let (certificate, key) = files.issue_user(&user).unwrap();
     std::fs::copy(certificate, path.join("node-2/node.crt")).unwrap();
     std::fs::copy(key, path.join("node-2/node.key")).unwrap();

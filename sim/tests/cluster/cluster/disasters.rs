@@ -2,7 +2,7 @@
 
 use super::{CHANGE_TIMEOUT, Cluster};
 use protocol::TopicName;
-use server::tier::{Manifest, ManifestListing, manifest_directory};
+use server_core::tier::{Manifest, ManifestListing, manifest_directory};
 use simulation::DiskCopy;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -36,10 +36,9 @@ use raft::transport::Network;
 use rand::rngs::StdRng;
 use rand::seq::{IteratorRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
-use server::broker::BLOCKING_AGE_MS;
-use server::broker::{Broker, Created, MoveRequest, NewTopic, PartitionMove};
-use server::config::FEATURE_LEVEL;
-use server::security::folder::ClusterFolder;
+use server_broker::{BLOCKING_AGE_MS, Broker, Created, MoveRequest, NewTopic, PartitionMove};
+use server_core::config::FEATURE_LEVEL;
+use server_core::security::folder::ClusterFolder;
 use simulation::{
     Coverage, InfraFault, PEER_PORT, Repair, RepairAction, Run, Schedule, ScheduledEvent,
     ScheduledFault, SimNetwork, Termination, Trace, links_of,

@@ -16,7 +16,7 @@ use protocol::TopicName;
 use raft::NodeId;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
-use server::coordinator::GroupName;
+use server_core::coordinator::GroupName;
 use simulation::Termination;
 use std::path::Path;
 use std::sync::Arc;

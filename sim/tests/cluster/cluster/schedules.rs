@@ -11,7 +11,7 @@ use protocol::batch::{Compression, Record, RecordBatch};
 use protocol::{PartitionId, TopicName};
 use raft::Acks;
 use rand::RngExt;
-use server::broker::{Broker, Produce, Receive};
+use server_broker::{Broker, Produce, Receive};
 use std::future::pending;
 use std::ops::Range;
 use std::time::{Duration, UNIX_EPOCH};

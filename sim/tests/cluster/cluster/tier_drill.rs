@@ -16,9 +16,8 @@ use protocol::batch::Decision;
 use protocol::{PartitionId, TopicName};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
-use server::broker::BLOCKING_AGE_MS;
-use server::broker::{Fetch, FetchFrom, Freshness, MoveRequest, PartitionMove};
-use server::error::ErrorKind;
+use server_broker::{BLOCKING_AGE_MS, Fetch, FetchFrom, Freshness, MoveRequest, PartitionMove};
+use server_core::error::ErrorKind;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

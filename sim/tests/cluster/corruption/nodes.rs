@@ -9,7 +9,7 @@ use crate::outside::ClientNetworks;
 use futures::FutureExt;
 use raft::NodeId;
 use serde_json::Value;
-use server::config::FEATURE_LEVEL;
+use server_core::config::FEATURE_LEVEL;
 use simulation::{PEER_PORT, Run, SimNetwork, Termination};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

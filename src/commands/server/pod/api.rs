@@ -67,7 +67,7 @@ impl Api {
             let namespace = protocol::text::read(format!("{ACCOUNT}/namespace"))?.trim().to_owned();
             let authorities = protocol::text::read_pem(format!("{ACCOUNT}/ca.crt"))?;
             // This fails only if a provider is installed already.
-            drop(Arc::unwrap_or_clone(server::security::tls::provider()).install_default());
+            drop(Arc::unwrap_or_clone(server_core::security::tls::provider()).install_default());
             let client = Client::builder()
                 .timeout(REQUEST_TIMEOUT)
                 .redirect(Policy::none())

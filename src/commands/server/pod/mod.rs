@@ -25,7 +25,7 @@ use placement::Placement;
 use roster::Roster;
 use serde::{Deserialize, Serialize};
 use server::Server;
-use server::config::{Config, InitialMember, KafkaListener};
+use server_core::config::{Config, InitialMember, KafkaListener};
 use std::convert::Infallible;
 use std::fs;
 use std::path::{Path, PathBuf};

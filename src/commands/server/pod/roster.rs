@@ -16,7 +16,7 @@ use super::api::{Api, ApiError};
 use super::names::Names;
 use raft::NodeId;
 use server::Server;
-use server::metadata::Image;
+use server_core::metadata::Image;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;

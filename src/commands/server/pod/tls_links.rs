@@ -5,12 +5,12 @@
 use super::refusal;
 use crate::cli::failure::Failure;
 use client::Security;
-use server::config::Config;
-use server::security::folder::{
+use server_core::config::Config;
+use server_core::security::folder::{
     ADMIN_PASSWORD, AUTHORITY, CERTIFICATE, FirstAdmin, KEY, PUBLIC_CERTIFICATE,
     PUBLIC_CERTIFICATE_KEY, REVOKED,
 };
-use server::security::{Password, UserName};
+use server_core::security::{Password, UserName};
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::symlink;

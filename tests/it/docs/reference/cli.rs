@@ -3,7 +3,7 @@
 use super::{assert_page_is_current, code, escape, table};
 use clap::{Arg, Command, CommandFactory};
 use ottla::cli::exit::Exit;
-use server::config::{explain, setting_names};
+use server_core::config::{explain, setting_names};
 
 /// Returns an argument as the user types it.
 fn syntax(argument: &Arg) -> String {

@@ -8,7 +8,7 @@ mod metrics;
 
 use super::root;
 use protocol::{ErrorKind, WriteOutcome};
-use server::metadata::settings::TABLE;
+use server_core::metadata::settings::TABLE;
 
 const NOTICE: &str = "<!-- Generated. To update: UPDATE_REFERENCE=1 cargo test --workspace --test it docs::reference -->";
 

@@ -7,8 +7,8 @@ use crate::harness::broker::{
 use crate::harness::embedded::{Cluster, eventually};
 use crate::kafka::Connection;
 use futures::{StreamExt, stream};
-use server::coordinator::Committer;
-use server::coordinator::limits::GROUPS_MAX;
+use server_core::coordinator::Committer;
+use server_core::coordinator::limits::GROUPS_MAX;
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,9 +6,9 @@ pub mod late;
 use crate::harness::proxy::Proxy;
 use futures::future::try_join_all;
 use server::Server;
-use server::broker::Broker;
-use server::config::{Config, InitialMember, KafkaListener};
-use server::http::{HostPolicy, HttpOptions, Limits};
+use server_broker::Broker;
+use server_core::config::{Config, InitialMember, KafkaListener};
+use server_http::{HostPolicy, HttpOptions, Limits};
 use std::net::SocketAddr;
 use std::path::Path;
 use tempfile::TempDir;
@@ -153,7 +153,7 @@ impl HttpServer {
         let broker = broker.clone();
         let token = shutdown.clone();
         let options = HttpOptions { limits, access, ..HttpOptions::default() };
-        tasks.spawn(server::http::serve(listener, broker, options, token));
+        tasks.spawn(server_http::serve(listener, broker, options, token));
         Self { address, shutdown, tasks }
     }
 

@@ -5,7 +5,7 @@ use crate::harness::http::offsets;
 use crate::harness::{eventually, on_engines};
 use reqwest::Method;
 use serde_json::{Value, json};
-use server::config::{Config, Engine};
+use server_core::config::{Config, Engine};
 use std::time::Duration;
 
 on_engines! {

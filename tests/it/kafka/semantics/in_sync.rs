@@ -7,7 +7,7 @@ use protocol::PartitionId;
 use protocol::kafka::describe_topic_partitions as describe;
 use raft::NodeId;
 use serde_json::json;
-use server::broker::{MoveRequest, PartitionMove};
+use server_broker::{MoveRequest, PartitionMove};
 
 /// Waits until `Metadata` and `DescribeTopicPartitions` report these in-sync and offline replicas
 /// on each running node.

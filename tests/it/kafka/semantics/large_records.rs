@@ -11,7 +11,7 @@ use client::{Consumer, Producer};
 use protocol::batch::{Compression, HEADER_BYTES, Record, RecordBatch};
 use protocol::kafka::ErrorCode;
 use serde_json::json;
-use server::metadata::settings::BATCH_BYTES_MAX;
+use server_core::metadata::settings::BATCH_BYTES_MAX;
 
 on_engines! {
     the_largest_batch_is_replicated_caught_up_and_moved: segment sled;

@@ -33,7 +33,7 @@ async fn fetch(kafka: &mut Connection, group: &str) -> (i64, Option<String>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_negative_commit_is_returned_to_kafka_clients_and_is_no_offset_for_any_reader() {
-    for level in [1, server::config::FEATURE_LEVEL] {
+    for level in [1, server_core::config::FEATURE_LEVEL] {
         let cluster = Cluster::start_with(1, |config| config.feature_level = level).await;
         let (broker, http) = (cluster.broker(0), cluster.client(0));
         create_topic(broker, "t", 1).await;

@@ -6,7 +6,7 @@ use crate::harness::records::record;
 use crate::kafka::Connection;
 use futures::future::join_all;
 use protocol::kafka::{self as api, ErrorCode};
-use server::partition::OPEN_TRANSACTIONS_MAX;
+use server_core::partition::OPEN_TRANSACTIONS_MAX;
 
 /// The number of connections that open transactions concurrently.
 const CONNECTIONS: usize = 16;

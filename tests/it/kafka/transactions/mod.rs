@@ -15,7 +15,7 @@ pub mod session;
 
 use crate::harness::broker::create_topic;
 use crate::harness::embedded::Cluster;
-use server::config::Config;
+use server_core::config::Config;
 
 /// Starts one node with the given topics, each with one partition. Also returns the node's Kafka
 /// address.

@@ -9,7 +9,7 @@ use crate::harness::records::keyed;
 use crate::queues::worker::{Worker, each};
 use protocol::kafka::{self as api, ErrorCode};
 use serde_json::{Value, json};
-use server::config::{Config, Engine};
+use server_core::config::{Config, Engine};
 use std::time::Duration;
 
 /// The smallest segment size.

@@ -4,7 +4,7 @@ use super::node::RECORDS;
 use crate::harness::embedded::events::{EVENTS, EventReader};
 use crate::harness::embedded::{Cluster, HttpServer};
 use serde_json::json;
-use server::http::Limits;
+use server_http::Limits;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_temporary_failure_asks_the_client_to_reconnect_from_its_position() {

@@ -7,8 +7,8 @@ use crate::security::secured::{client, run_with_credentials, start_secured_with}
 use protocol::kafka::{self as api, ErrorCode};
 use reqwest::{Certificate, Client, Identity, Response};
 use serde_json::{Value, json};
-use server::security::UserName;
-use server::security::folder::ClusterFolder;
+use server_core::security::UserName;
+use server_core::security::folder::ClusterFolder;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Output;

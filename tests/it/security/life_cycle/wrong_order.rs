@@ -6,7 +6,7 @@ use crate::harness::{Cluster, eventually};
 use crate::security::access_control::node::Node;
 use crate::security::secured::{start_secured, start_secured_node};
 use serde_json::{Value, json};
-use server::security::folder::ClusterFolder;
+use server_core::security::folder::ClusterFolder;
 use std::fs;
 
 /// Waits until node 1 reports `text` in one field of a response.

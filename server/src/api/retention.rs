@@ -1,3 +1,0 @@
-//! Retention by age and size.
-
-pub use server_core::retention::{Extent, Retention};
