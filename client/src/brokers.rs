@@ -2,8 +2,8 @@
 
 use super::{Call, Client, Error};
 use protocol::api::{
-    BrokerView, FailureReport, MoveView, PlannedMove, RecoveryReport, RecoveryRequest,
-    RecoveryView, StopView, TopicSummary,
+    BrokerView, FailureReport, MoveView, PlannedMove, RecoveryRequest, RecoveryView, StopView,
+    TopicSummary,
 };
 use protocol::{PartitionId, TopicName};
 use reqwest::Method;
@@ -136,13 +136,12 @@ impl Client {
         self.call(&call).await?.json()
     }
 
-    /// Recovers as [`Client::recover`] does, with all options. The report also lists the partitions
-    /// and coordinators that stay without a quorum.
+    /// Recovers as [`Client::recover`] does, with all options.
     pub async fn recover_with(
         &self,
         request: &RecoveryRequest,
         cluster_id: Option<&str>,
-    ) -> Result<RecoveryReport, Error> {
+    ) -> Result<RecoveryView, Error> {
         self.call(&Self::recovery_call(request, cluster_id)).await?.json()
     }
 

@@ -19,7 +19,7 @@ use crate::cli::wait::{Wait, no_controller};
 use clap::{Args, Subcommand};
 use client::{Call, Client};
 use metadata::MetadataArgs;
-use protocol::api::{RecoveryReport, RecoveryRequest};
+use protocol::api::{RecoveryRequest, RecoveryView};
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -71,7 +71,7 @@ pub(crate) struct TierArgs {
 #[derive(Debug, Serialize, Deserialize)]
 struct Report {
     #[serde(flatten)]
-    findings: RecoveryReport,
+    findings: RecoveryView,
     #[serde(default)]
     stored: Vec<StoredPartition>,
 }
@@ -226,14 +226,23 @@ async fn await_controller(lost: &[u64], client: &Client) -> Result<Option<Failur
 }
 
 fn format_plan(Report { findings, stored }: &Report, is_applied: bool) -> String {
-    let RecoveryReport { view, blocked, warnings, dropped, lost_coordinators, recreated, .. } =
-        findings;
+    let RecoveryView {
+        lost,
+        survivors,
+        nothing_left,
+        blocked,
+        warnings,
+        dropped,
+        lost_coordinators,
+        recreated,
+        ..
+    } = findings;
     let mut lines = Vec::new();
-    if !view.survivors.is_empty() {
+    if !survivors.is_empty() {
         let headers =
             ["PARTITION", "OLD REPLICAS", "SURVIVOR", "NEW REPLICAS", "START", "COMMITTED", "END"];
         let mut table = Table::new(headers).right_align([4, 5, 6]);
-        for survivor in &view.survivors {
+        for survivor in survivors {
             table.row([
                 survivor.name.clone(),
                 format_ids(&survivor.had),
@@ -268,7 +277,7 @@ fn format_plan(Report { findings, stored }: &Report, is_applied: bool) -> String
     if !recreated.is_empty() {
         lines.push(format!("Recreated empty: {}. {COORDINATOR_LOSS}", recreated.join(", ")));
     }
-    let mut partitions = view.nothing_left.clone();
+    let mut partitions = nothing_left.clone();
     partitions.retain(|name| !lost_coordinators.contains(name));
     if !partitions.is_empty() {
         let names = partitions.join(", ");
@@ -283,8 +292,8 @@ fn format_plan(Report { findings, stored }: &Report, is_applied: bool) -> String
     if lines.is_empty() {
         lines.push("every partition has a quorum".to_owned());
     }
-    lines.extend(format_removal(&view.lost, is_applied));
-    if !is_applied && !view.survivors.is_empty() {
+    lines.extend(format_removal(lost, is_applied));
+    if !is_applied && !survivors.is_empty() {
         lines.push(
             "To apply this plan, run ottla recover apply with --cluster and the same flags."
                 .to_owned(),
@@ -335,7 +344,6 @@ fn format_stored(stored: &[StoredPartition], is_applied: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use protocol::api::RecoveryView;
 
     #[test]
     fn a_plan_names_the_brokers_that_it_removes() {
@@ -344,8 +352,7 @@ mod tests {
             (vec![3], false, Some("To be removed from the cluster: broker 3.")),
             (vec![2, 3], true, Some("Removed from the cluster: broker 2,3.")),
         ] {
-            let view = RecoveryView { lost, survivors: Vec::new(), nothing_left: Vec::new() };
-            let report = Report { findings: view.into(), stored: Vec::new() };
+            let report = Report { findings: RecoveryView::new(lost), stored: Vec::new() };
             let text = format_plan(&report, is_applied);
             let mut paragraphs = text.split("\n\n");
             assert_eq!(paragraphs.next(), Some("every partition has a quorum"));

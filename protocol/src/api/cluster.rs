@@ -72,18 +72,6 @@ pub struct StopView {
     pub unavailable: Vec<String>,
 }
 
-/// The outcome of recovering partitions that have permanently lost their quorum.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct RecoveryView {
-    /// The ids of the lost brokers.
-    pub lost: Vec<u64>,
-    /// The partitions and coordinators that continue from a surviving replica.
-    pub survivors: Vec<SurvivorView>,
-    /// The partitions and coordinators that have no surviving replica.
-    pub nothing_left: Vec<String>,
-}
-
 /// A surviving replica from which a partition or coordinator continues after losing its quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]

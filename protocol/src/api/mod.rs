@@ -22,7 +22,7 @@ pub use crate::levels::COPIED_TRANSACTIONS_LEVEL;
 pub use activity::{
     ActivitySample, EventView, GroupLagView, LagSample, NodeActivity, TopicActivity,
 };
-pub use cluster::{BrokerView, ClusterView, RecoveryView, StopView, SurvivorView};
+pub use cluster::{BrokerView, ClusterView, StopView, SurvivorView};
 pub use comparison::{
     ComparableLogs, ComparisonPage, DifferenceSide, DifferingReplicas, ReplicaDifference,
     ReplicaRepair, UncheckedReplica,
@@ -46,7 +46,7 @@ pub use queue::{
     QueuePartitionView, QueueSummary, QueueTiming, QueueView, REJECT_REASON_BYTES_MAX,
     ReceiptStatus,
 };
-pub use recovery::{RecoveryReport, RecoveryRequest};
+pub use recovery::{RecoveryReport, RecoveryRequest, RecoveryView};
 pub use scheduled::{
     JOB_KEY_BYTES_MAX, JobResult, JobStatus, JobsAtRisk, ScheduledJob, ScheduledJobs,
 };

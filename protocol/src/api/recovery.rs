@@ -1,6 +1,6 @@
 //! The request and the report of a recovery of partitions and coordinators.
 
-use super::cluster::RecoveryView;
+use super::cluster::SurvivorView;
 use serde::{Deserialize, Serialize};
 use std::ops::Not;
 
@@ -25,20 +25,25 @@ pub struct RecoveryRequest {
     pub recreate_coordinators: bool,
 }
 
-/// A recovery or its plan. Each finding begins with the name of its partition or coordinator.
+/// The outcome of recovering partitions that have permanently lost their quorum.
+// Each finding, from `blocked` on, begins with the name of its partition or coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[non_exhaustive]
-pub struct RecoveryReport {
-    /// The groups that continue from a survivor, and those that have none.
-    #[serde(flatten)]
-    pub view: RecoveryView,
-    /// The groups that stay without a leader or an intact quorum, each with the reason.
+pub struct RecoveryView {
+    /// The ids of the lost brokers.
+    pub lost: Vec<u64>,
+    /// The partitions and coordinators that continue from a surviving replica.
+    pub survivors: Vec<SurvivorView>,
+    /// The partitions and coordinators that have no surviving replica.
+    pub nothing_left: Vec<String>,
+    /// The groups that stay without a leader or an intact quorum, with the reasons.
     #[serde(default)]
     pub blocked: Vec<String>,
     /// The survivors that are damaged, unchecked or known to differ.
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// The entries that are lost with the deleted replicas. They require `reuse_offsets`.
+    /// The entries that are lost with deleted replicas. They need `reuse_offsets`.
     #[serde(default)]
     pub dropped: Vec<String>,
     /// The coordinators among `nothing_left`.
@@ -49,10 +54,16 @@ pub struct RecoveryReport {
     pub recreated: Vec<String>,
 }
 
-impl From<RecoveryView> for RecoveryReport {
-    fn from(view: RecoveryView) -> Self {
+/// Another name for [`RecoveryView`].
+pub type RecoveryReport = RecoveryView;
+
+impl RecoveryView {
+    /// Creates the outcome of losing the `lost` brokers, without affected groups.
+    pub fn new(lost: Vec<u64>) -> Self {
         Self {
-            view,
+            lost,
+            survivors: Vec::new(),
+            nothing_left: Vec::new(),
             blocked: Vec::new(),
             warnings: Vec::new(),
             dropped: Vec::new(),

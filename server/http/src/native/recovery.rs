@@ -8,7 +8,7 @@ use crate::response::as_body_error;
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
-use protocol::api::{RecoveryReport, RecoveryRequest, RecoveryView};
+use protocol::api::{RecoveryRequest, RecoveryView};
 use serde::{Deserialize, Serialize};
 use server_broker::StoredPartition;
 use server_core::error::{Error, ErrorKind};
@@ -46,7 +46,7 @@ pub(super) struct Losses {
 #[derive(Debug, Serialize)]
 pub(super) struct RecoveryResponse {
     #[serde(flatten)]
-    report: RecoveryReport,
+    report: RecoveryView,
     /// The tiered partitions whose records in the location end after those of the survivor, or
     /// cannot be counted.
     stored: Vec<StoredPartition>,
@@ -79,9 +79,9 @@ pub(super) async fn recover(
     request.from = losses.from;
     request.reuse_offsets = losses.reuse_offsets;
     request.recreate_coordinators = losses.recreate_coordinators;
-    let planning = cluster.plan_requested_recovery(&request, state.deadline(query.timeout_ms)?);
+    let planning = cluster.plan_recovery(&request, state.deadline(query.timeout_ms)?);
     let plan = Box::pin(planning).await.map_err(as_body_error)?;
-    let stored = Box::pin(state.broker.tiering().stored_beyond(&plan.view)).await;
+    let stored = Box::pin(state.broker.tiering().stored_beyond(plan.report())).await;
     if losses.cluster_id.is_none() {
         return Ok(Json(RecoveryResponse { report: plan.report().clone(), stored }));
     }

@@ -9,15 +9,15 @@ use utoipa::{PartialSchema as _, ToSchema as _};
 /// Makes the schemas describe what a node accepts and sends.
 pub(super) fn correct(components: &mut Components) {
     components.schemas.insert(StoredPartition::name().into_owned(), StoredPartition::schema());
-    for (name, field, schema) in underived_fields().into_iter().chain(recovery_findings()) {
+    for (name, field, schema) in underived_fields() {
         let object = components.schemas.get_mut(name).and_then(own_fields);
         object.expect("a released schema stays").properties.insert(field.to_owned(), schema);
     }
     components.schemas.values_mut().for_each(remove_defaults);
 }
 
-/// Returns the fields that the Rust type of a schema does not describe. A released struct cannot
-/// gain a field, and generated clients depend on the name of its schema.
+/// Returns the fields that the Rust type of a schema does not describe. A handler adds the first
+/// two around the client's type, and generated clients depend on the name of its schema.
 fn underived_fields() -> [(&'static str, &'static str, RefOr<Schema>); 3] {
     let scheduled_lost = RefBuilder::new().ref_location_from_schema_name("JobsAtRisk").description(
         Some("The scheduled jobs that a change of the queue has lost. Absent if there are none."),
@@ -38,21 +38,6 @@ fn underived_fields() -> [(&'static str, &'static str, RefOr<Schema>); 3] {
         ("RecoveryView", "stored", Schema::Array(stored.build()).into()),
         ("AlterOperation", "operation", Schema::OneOf(operation.build()).into()),
     ]
-}
-
-/// Returns the fields that a `RecoveryReport` adds to its view.
-fn recovery_findings() -> [(&'static str, &'static str, RefOr<Schema>); 5] {
-    [
-        ("blocked", "The groups that stay without a leader or an intact quorum, with the reasons."),
-        ("warnings", "The survivors that are damaged, unchecked or known to differ."),
-        ("dropped", "The entries that are lost with deleted replicas. They need `reuse_offsets`."),
-        ("lost_coordinators", "The coordinators among `nothing_left`."),
-        ("recreated", "The coordinators that start again empty."),
-    ]
-    .map(|(field, description)| {
-        let texts = ArrayBuilder::new().items(ObjectBuilder::new().schema_type(Type::String));
-        ("RecoveryView", field, Schema::Array(texts.description(Some(description)).build()).into())
-    })
 }
 
 /// Returns the part of a struct's schema with the fields that are not flattened into it.

@@ -30,46 +30,22 @@ use super::snapshots::MEASURE_TIMEOUT;
 use crate::planner::placements;
 use audit::RECOVERIES_FILE;
 use plan::Recovery;
-use protocol::api::{RecoveryReport, RecoveryRequest, RecoveryView};
+use protocol::api::{RecoveryRequest, RecoveryView};
 use protocol::levels::RECOVERY_LEVEL;
 use raft::{GroupId, NodeId};
 use serde_json::json;
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::Image;
 use server_core::tasks::{blocking, boxed};
-use std::time::Duration;
 use survey::Scope;
 use tokio::time::Instant;
 
-/// The timeout of a plan whose caller sets none.
-const PLAN_TIMEOUT: Duration = Duration::from_secs(30);
-
 impl Cluster {
-    /// Plans the recovery of the groups that have no quorum without the `lost` brokers. Queries the
-    /// remaining brokers and changes nothing. Fails if such a group cannot be recovered yet.
-    #[boxed]
-    pub async fn plan_recovery(&self, lost: &[NodeId]) -> Result<Recovery, Error> {
-        let mut request = RecoveryRequest::default();
-        request.lost = lost.iter().map(|node| node.0).collect();
-        let plan = self.plan_requested_recovery(&request, Instant::now() + PLAN_TIMEOUT).await?;
-        match plan.report.blocked.first() {
-            Some(reason) => Err(refusal(reason.clone())),
-            None => Ok(plan),
-        }
-    }
-
-    /// Removes the `lost` brokers and restarts the affected groups from their surviving replicas,
-    /// using a fresh plan.
-    #[boxed]
-    pub async fn recover(&self, lost: &[NodeId], deadline: Instant) -> Result<RecoveryView, Error> {
-        Ok(self.apply_recovery(self.plan_recovery(lost).await?, deadline).await?.view)
-    }
-
     /// Plans a recovery, and changes nothing. It reads the affected logs for up to half of the time
     /// until `deadline`.
     #[doc(hidden)]
     #[boxed]
-    pub async fn plan_requested_recovery(
+    pub async fn plan_recovery(
         &self,
         request: &RecoveryRequest,
         deadline: Instant,
@@ -102,7 +78,7 @@ impl Cluster {
         &self,
         plan: Recovery,
         deadline: Instant,
-    ) -> Result<RecoveryReport, Error> {
+    ) -> Result<RecoveryView, Error> {
         let Recovery { survivors, recreated, report, reuses_offsets, .. } = plan;
         if let Some(loss) = report.dropped.first().filter(|_| !reuses_offsets) {
             return Err(refusal(format!(
@@ -112,7 +88,7 @@ impl Cluster {
         tracing::warn!(plan = ?report, "recovering replicas without their quorum, as requested");
         let dir = self.planning.live.current().data.clone();
         let plan = json!(report);
-        let ids = report.view.lost.clone();
+        let ids = report.lost.clone();
         let lost = ids.iter().copied().map(NodeId).collect();
         // A full disk must not block a recovery. The plan was also logged above.
         if let Ok(Err(error)) = blocking(move || record_recovery(&dir, &ids, &plan)).await {

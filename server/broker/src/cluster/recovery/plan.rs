@@ -3,7 +3,7 @@
 use super::choice::{Choice, Source};
 use super::survey::{Findings, Scope, describe_silence};
 use crate::planner::{Condition, Projection, Purpose, Snapshot, placements};
-use protocol::api::{RecoveryReport, RecoveryRequest, RecoveryView, SurvivorView};
+use protocol::api::{RecoveryRequest, RecoveryView, SurvivorView};
 use raft::{GroupId, NodeId};
 use server_core::metadata::{BrokerState, NewPlacement, Placement};
 
@@ -12,14 +12,12 @@ pub struct Recovery {
     pub(super) survivors: Vec<NewPlacement>,
     pub(super) recreated: Vec<GroupId>,
     pub(super) reuses_offsets: bool,
-    pub(super) report: RecoveryReport,
-    /// The description of the plan for the operator.
-    pub view: RecoveryView,
+    pub(super) report: RecoveryView,
 }
 
 impl Recovery {
     /// Returns the description of the plan with all its findings.
-    pub fn report(&self) -> &RecoveryReport {
+    pub fn report(&self) -> &RecoveryView {
         &self.report
     }
 }
@@ -35,12 +33,7 @@ pub(super) fn plan(
     let mut projection = Projection::new(image, snapshot);
     let mut survivors = Vec::new();
     let mut recreated = Vec::new();
-    let lost = request.lost.clone();
-    let mut report = RecoveryReport::from(RecoveryView {
-        lost,
-        survivors: Vec::new(),
-        nothing_left: Vec::new(),
-    });
+    let mut report = RecoveryView::new(request.lost.clone());
     for placement in placements(image) {
         let group = placement.group;
         let choice = match (findings.cases.get(&group), findings.silent.get(&group)) {
@@ -65,13 +58,13 @@ pub(super) fn plan(
             }
             Choice::NothingLeft => {
                 report.lost_coordinators.extend(image.is_coordinator(group).then(|| name.clone()));
-                report.view.nothing_left.push(name);
+                report.nothing_left.push(name);
             }
             Choice::Continue(Source { node, end, warnings, dropped }) => {
                 let replicas = place(scope, snapshot, &mut projection, placement, node);
                 report.warnings.extend(warnings.into_iter().map(named));
                 report.dropped.extend(dropped.into_iter().map(named));
-                report.view.survivors.push(SurvivorView {
+                report.survivors.push(SurvivorView {
                     name,
                     had: placement.replicas.iter().map(|node| node.0).collect(),
                     survivor: node.0,
@@ -92,8 +85,7 @@ pub(super) fn plan(
         };
         return Err(report.blocked.pop().unwrap_or_else(healthy));
     }
-    let view = report.view.clone();
-    Ok(Recovery { survivors, recreated, reuses_offsets: request.reuse_offsets, report, view })
+    Ok(Recovery { survivors, recreated, reuses_offsets: request.reuse_offsets, report })
 }
 
 /// Returns the replicas of a group after its recovery, the survivor first.
