@@ -714,11 +714,6 @@ impl Node {
         self.inner.transport.last_contact(node).is_some_and(|contact| contact.elapsed() > timeout)
     }
 
-    /// Returns the peer's reason if it rejected the last connection attempt.
-    pub fn rejection_reason(&self, node: NodeId) -> Option<String> {
-        self.inner.transport.rejection_reason(node)
-    }
-
     /// Returns the peer's rejection of the last connection attempt.
     #[doc(hidden)]
     pub fn rejection(&self, node: NodeId) -> Option<HandshakeRejection> {

@@ -265,11 +265,6 @@ impl Server {
         self.peer
     }
 
-    /// Waits for a fatal failure and returns its description.
-    pub async fn failed(&self) -> String {
-        self.failure().await.why
-    }
-
     /// Waits for a fatal failure: the node cannot persist its votes or metadata, or its cluster
     /// rejects it. A failure of any other log stops only that replica.
     pub async fn failure(&self) -> Failure {
@@ -446,7 +441,7 @@ fn serve_clients(
         }),
         tls: tls.cloned(),
     };
-    let serving = http::serve_with_registry(http, broker.clone(), options, registry, stopping);
+    let serving = http::serve(http, broker.clone(), options, registry, stopping);
     tasks.spawn_to_end("http", async move {
         if let Err(error) = serving.await {
             tracing::error!(%error, "the HTTP server failed");

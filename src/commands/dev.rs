@@ -140,7 +140,7 @@ pub(crate) async fn run(
         Box::pin(prepare(&server, &args.topics, timeout)).await?;
         announce(server.broker().cluster(), data, output)?;
         tokio::select! {
-            reason = server.failed() => Err(Failure::new(Exit::Failed, reason)),
+            failure = server.failure() => Err(Failure::new(Exit::Failed, failure.why)),
             () = stdin_closed(), if args.exit_with_parent => Ok(()),
         }
     };

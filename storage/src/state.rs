@@ -191,7 +191,7 @@ impl State {
     ///
     /// # Panics
     /// Panics if the key and value of a row together exceed [`State::ROW_BYTES_MAX`].
-    #[expect(clippy::needless_pass_by_value, reason = "the signature is released")]
+    #[expect(clippy::needless_pass_by_value, reason = "callers build the list for this call")]
     pub fn change(&self, table: Table, changes: Vec<Change>) -> io::Result<()> {
         self.write(
             table,

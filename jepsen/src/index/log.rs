@@ -501,11 +501,6 @@ impl Log {
         self.suspects.get(after).is_some_and(|offset| *offset <= last)
     }
 
-    /// Returns whether any slot has a conflict or a duplicate.
-    pub fn any_suspect(&self) -> bool {
-        !self.suspects.is_empty()
-    }
-
     /// Returns the number of occupied slots.
     pub fn len(&self) -> u64 {
         self.occupied

@@ -146,23 +146,6 @@ impl RecordBatch {
         Self::seal(header, BytesMut::from(built.bytes))
     }
 
-    /// Shortens the offset span of the batch so that it ends before `end`. The batch must have no
-    /// records at or after `end`.
-    ///
-    /// # Panics
-    /// Panics unless `end` is greater than the base offset and at most the next offset.
-    #[must_use]
-    pub fn ending_before(self, end: i64) -> Self {
-        assert!(
-            (self.base_offset() + 1..=self.next_offset()).contains(&end),
-            "{end} is outside the batch"
-        );
-        let last_delta =
-            i32::try_from(end - self.base_offset() - 1).expect("the span does not grow");
-        let header = Header { last_offset_delta: last_delta, ..self.header };
-        Self::seal(header, BytesMut::from(self.bytes))
-    }
-
     /// Builds a batch with base offset 0.
     ///
     /// # Panics

@@ -267,7 +267,6 @@ impl RaftLogStorage<Types> for LogStore {
             observer.placed(headers.get(first..).expect("the log gives one header per entry"));
         }
         if let Some(last) = headers.last() {
-            self.replica.appends.increment();
             self.replica.log_end.send_replace(last.position.index.next().get());
         }
         Ok(())

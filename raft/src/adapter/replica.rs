@@ -7,7 +7,6 @@ use crate::adapter::full_followers::FullFollowers;
 use crate::adapter::gap::{FollowerGaps, Gap};
 use crate::adapter::pipeline::Window;
 use crate::adapter::promotion::Promotions;
-use crate::counters::Counter;
 use crate::followers::{FollowerObserver, Followers};
 use crate::prompt_commits::PromptCommits;
 use crate::{Machine, Member, Watermark};
@@ -51,8 +50,6 @@ pub(crate) struct Replica {
     pub(crate) promotions: Promotions,
     /// The index after the last entry that was appended since the replica was opened.
     pub(crate) log_end: watch::Sender<u64>,
-    /// The number of appends, of one or more entries each, since the replica was opened.
-    pub(crate) appends: Counter,
     /// The latest replication window of each voting follower by Raft id, and when it was recorded.
     windows: Mutex<BTreeMap<u64, (Window, Instant)>>,
     pub(crate) prompt_commits: PromptCommits,
@@ -105,7 +102,6 @@ impl Replica {
             voters: RwLock::default(),
             followers: Followers::default(),
             log_end: watch::Sender::new(0),
-            appends: Counter::default(),
             windows: Mutex::default(),
             prompt_commits: PromptCommits::default(),
             purgeable: Notify::new(),

@@ -253,11 +253,6 @@ impl Group {
         (voters, membership.non_write_voter_ids().map(node).collect())
     }
 
-    /// Returns how many times the Raft core has appended to the log since this replica was opened.
-    pub fn append_count(&self) -> u64 {
-        self.inner.replica.appends.get()
-    }
-
     /// Returns the group's log, for reading committed records and sizes.
     pub fn log(&self) -> &Log {
         &self.inner.log

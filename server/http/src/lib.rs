@@ -93,18 +93,8 @@ pub use options::{HttpOptions, OtherMetrics};
 const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves HTTP until `shutdown` is cancelled, then until the requests in flight complete or the
-/// grace period ends.
+/// grace period ends. Records are decoded with the schemas of `registry` on request.
 pub async fn serve(
-    listener: impl Into<Endpoint>,
-    broker: Broker,
-    options: HttpOptions,
-    shutdown: CancellationToken,
-) -> io::Result<()> {
-    serve_with_registry(listener, broker, options, None, shutdown).await
-}
-
-/// Serves HTTP as [`serve`] does, and decodes records with the schemas of `registry` on request.
-pub async fn serve_with_registry(
     listener: impl Into<Endpoint>,
     broker: Broker,
     options: HttpOptions,

@@ -462,7 +462,7 @@ async fn a_node_with_a_wiped_disk_cannot_rejoin_under_its_old_id() {
     std::fs::remove_dir_all(&cluster.configs[2].data).unwrap();
     cluster.start_node(2).await;
     let wiped = cluster.servers[2].as_ref().unwrap();
-    let reason = timeout(DEADLINE, wiped.failed()).await.unwrap();
+    let reason = timeout(DEADLINE, wiped.failure()).await.unwrap().why;
     assert!(reason.contains("node 3") && reason.contains("disk"), "{reason}");
     // The other nodes keep working, and neither has accepted the wiped node as the original node 3.
     cluster.broker(0).cluster().create_topic(new_topic("t", 1, 1), deadline()).await.unwrap();

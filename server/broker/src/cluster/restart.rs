@@ -148,7 +148,8 @@ impl Cluster {
         let image = self.image();
         let node = self.router.id();
         // The check fails only for a node that is not a member, which no quorum needs.
-        let obstacle = self.safe_to_stop(node).await.ok()?.in_the_way.into_iter().next()?;
+        let (view, _) = self.safe_to_stop(node).await.ok()?;
+        let obstacle = view.in_the_way.into_iter().next()?;
         // If no other broker stays up, the whole cluster is being stopped, or this node is cut off
         // from it.
         let survey = self.survey(&image, &[]).await;

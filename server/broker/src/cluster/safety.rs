@@ -59,20 +59,11 @@ struct BrokerReports<'a> {
 }
 
 impl Cluster {
-    /// Reports the groups that would lose their majority if `broker` stopped now. Queries every
-    /// broker.
-    #[boxed]
-    pub async fn safe_to_stop(&self, broker: NodeId) -> Result<StopView, Error> {
-        self.safe_to_stop_with_reasons(broker).await.map(|(view, _)| view)
-    }
-
-    /// Also returns a summary of the groups that are in the way, followed by the causes.
+    /// Reports the groups that would lose their majority if `broker` stopped now. Also returns a
+    /// summary of them, followed by the causes. Queries every broker.
     #[doc(hidden)]
     #[boxed]
-    pub async fn safe_to_stop_with_reasons(
-        &self,
-        broker: NodeId,
-    ) -> Result<(StopView, Vec<String>), Error> {
+    pub async fn safe_to_stop(&self, broker: NodeId) -> Result<(StopView, Vec<String>), Error> {
         let current = self.current_image(Instant::now() + METADATA_TIMEOUT).await;
         let image = current.clone().unwrap_or_else(|_| self.image());
         if image.broker(broker).is_none() {

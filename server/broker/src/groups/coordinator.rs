@@ -267,9 +267,7 @@ impl CoordinatorContext<'_> {
         ordered: Option<Ordered>,
     ) -> Result<Applied, NotServed> {
         let capacity = self.groups.capacity();
-        self.coordinator
-            .groups
-            .with_groups(|groups| groups.check_proposal_within(capacity, command))?;
+        self.coordinator.groups.with_groups(|groups| groups.check_proposal(capacity, command))?;
         self.propose_entry(storage::codec::encode(command), ordered).await
     }
 

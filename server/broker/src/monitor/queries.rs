@@ -14,13 +14,6 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 impl Monitor {
-    /// Returns the latest `limit` events since `since_ms` (milliseconds since the Unix epoch) from
-    /// all nodes that respond, oldest first.
-    #[boxed]
-    pub async fn events(&self, since_ms: i64, limit: usize) -> Vec<EventView> {
-        self.timeline(EventPosition::since(since_ms), limit).await.events
-    }
-
     /// Returns the latest `limit` events after `position`, and the gaps among them.
     #[doc(hidden)]
     #[boxed]

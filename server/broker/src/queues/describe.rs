@@ -30,12 +30,7 @@ const TIMESTAMPS_TIMEOUT: Duration = Duration::from_secs(2);
 const SCHEDULE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Queues {
-    /// Lists all queues with their totals, sorted by name.
-    #[boxed]
-    pub async fn list(&self) -> Result<Vec<QueueSummary>, Error> {
-        Ok(self.list_with_timing().await?.into_iter().map(|(summary, _)| summary).collect())
-    }
-
+    /// Lists all queues with their totals and timing, sorted by name.
     #[doc(hidden)]
     #[boxed]
     pub async fn list_with_timing(&self) -> Result<Vec<(QueueSummary, QueueTiming)>, Error> {
@@ -75,18 +70,14 @@ impl Queues {
         (view, details)
     }
 
-    /// Returns the state of a queue in the partitions that this node leads, without timestamps.
-    pub fn local_partitions(&self, queue: &Queue) -> Vec<QueuePartitionView> {
-        self.local_details(queue).into_iter().map(|details| details.view).collect()
-    }
-
+    /// Returns the state of a queue in the partitions that this node leads.
     #[doc(hidden)]
     pub fn local_details(&self, queue: &Queue) -> Vec<PartitionDetails> {
         self.local_leaders(queue).iter().map(|leader| self.details(leader)).collect()
     }
 
     /// Counts the backlogs in the partitions that this node leads, and reads the times of their
-    /// first ready records. Until then, [`Self::local_partitions`] takes each new offset for a
+    /// first ready records. Until then, [`Self::local_details`] takes each new offset for a
     /// record.
     #[doc(hidden)]
     #[boxed]

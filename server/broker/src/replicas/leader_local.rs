@@ -5,9 +5,7 @@
 use super::leader_append::{LocalAppendResult, StartedAppend};
 use super::normalize::validate_batch;
 use super::request::Writer;
-use super::{
-    AppendBatch, FetchBatches, Fetched, GetStableEnds, GetTail, READ_TIMEOUT, ReadSource, Replicas,
-};
+use super::{AppendBatch, FetchBatches, Fetched, GetStableEnds, GetTail, READ_TIMEOUT, Replicas};
 use crate::routing::{LeaderRequirement, Leaders, NotServed, Serve, Target};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -88,19 +86,8 @@ impl Replicas {
         Ok(LocalPartition { target, topic: Arc::clone(topic), partition })
     }
 
-    /// Appends records to a partition that this node leads.
-    pub async fn produce_local(
-        &self,
-        partition: &LocalPartition,
-        produce: LocalProduce,
-    ) -> Result<LocalAppendResult, NotServed> {
-        let deadline = produce.deadline;
-        let started = self.start_produce(&partition.target, produce, false, None).await?;
-        self.await_append(&partition.target, started, deadline).await
-    }
-
-    /// Starts [`Replicas::produce_local`] for a caller that starts its next batch only after this
-    /// has returned.
+    /// Starts to append records to a partition that this node leads. The caller starts its next
+    /// batch only after this has returned.
     #[doc(hidden)]
     pub fn start_local<'a>(
         &'a self,
@@ -155,43 +142,6 @@ impl Replicas {
         Ok(started)
     }
 
-    /// Reads partitions that this node leads up to their high watermarks, with markers and aborted
-    /// records.
-    pub async fn fetch_local(
-        &self,
-        reads: &[LocalRead],
-        limits: ReadLimits,
-    ) -> Result<Vec<Result<Fetched, NotServed>>, Error> {
-        let results = self.read_local(reads, limits, Isolation::Uncommitted).await?;
-        Ok(results.into_iter().map(|result| result.map(|read| read.fetched)).collect())
-    }
-
-    /// Reads partitions that this node leads, without spawning a task for each. The results are in
-    /// the order of `reads`. They include markers and aborted records, which the reader must skip
-    /// as a Kafka client does.
-    pub async fn read_local(
-        &self,
-        reads: &[LocalRead],
-        limits: ReadLimits,
-        isolation: Isolation,
-    ) -> Result<Vec<Result<PartitionRead, NotServed>>, Error> {
-        self.read_local_from(ReadSource::Leader, reads, limits, isolation).await
-    }
-
-    /// Reads as [`Replicas::read_local`] does, and also from this node's followers if `source`
-    /// allows it.
-    #[doc(hidden)]
-    pub async fn read_local_from(
-        &self,
-        source: ReadSource,
-        reads: &[LocalRead],
-        limits: ReadLimits,
-        isolation: Isolation,
-    ) -> Result<Vec<Result<PartitionRead, NotServed>>, Error> {
-        let fetched = self.read_local_until(source, reads, limits, isolation, None).await?;
-        Ok(fetched.map(|(results, _memory)| results).unwrap_or_default())
-    }
-
     /// Returns a future that completes once the offsets or the leader of a partition may differ
     /// from those in `read`. Returns `None` if they already do, or if this node is not the leader.
     #[doc(hidden)]
@@ -234,17 +184,8 @@ impl Replicas {
     }
 
     /// Finds the first record at or after `timestamp` (milliseconds since the Unix epoch) in a
-    /// partition that this node leads. Returns its offset and its batch, or no batch if there is no
-    /// such record.
-    pub async fn find_by_timestamp(
-        &self,
-        partition: &LocalPartition,
-        timestamp: i64,
-    ) -> Result<Fetched, NotServed> {
-        self.find_local_by_timestamp(partition, timestamp, Isolation::Uncommitted).await
-    }
-
-    /// Searches as [`Replicas::find_by_timestamp`] does, below the end that `isolation` sets.
+    /// partition that this node leads, below the end that `isolation` sets. Returns its offset and
+    /// its batch, or no batch if there is no such record.
     #[boxed]
     pub async fn find_local_by_timestamp(
         &self,

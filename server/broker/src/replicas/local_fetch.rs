@@ -55,8 +55,12 @@ struct FetchPlan {
 }
 
 impl Replicas {
-    /// Reads as [`Replicas::read_local_from`] does, and also returns the memory of the batches.
-    /// Returns `None` if `interrupt` completes while the read waits for records.
+    /// Reads partitions that this node leads, or follows if `source` allows it, without spawning a
+    /// task for each. The results are in the order of `reads`. They include markers and aborted
+    /// records, which the reader must skip as a Kafka client does.
+    ///
+    /// Also returns the memory of the batches. Returns `None` if `interrupt` completes while the
+    /// read waits for records.
     #[doc(hidden)]
     pub async fn read_local_until(
         &self,

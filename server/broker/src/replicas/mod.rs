@@ -338,11 +338,6 @@ impl Replicas {
         &self.memory
     }
 
-    /// Counts a shared fetch result as traffic of one more reader.
-    pub fn record_shared_fetch(&self, topic: Uuid, fetched: &Fetched) {
-        self.traffic.record_fetched(topic, &fetched.batches, 0..u64::MAX);
-    }
-
     /// Returns the log start offset and the high watermark of a partition.
     #[boxed]
     pub async fn tail(

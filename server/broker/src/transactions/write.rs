@@ -43,21 +43,8 @@ impl Transactions {
         self.prepare(id, producer, protocol, partitions.iter().map(LocalPartition::target))
     }
 
-    /// Appends a batch of a prepared write to a partition that this node leads.
-    #[boxed]
-    pub async fn produce_local(
-        &self,
-        write: &TransactionalWrite,
-        partition: &LocalPartition,
-        produce: LocalProduce,
-    ) -> Result<LocalAppendResult, NotServed> {
-        self.check_enabled()?;
-        check_not_reserved(&write.id)?;
-        self.append(write, partition.target(), produce).await
-    }
-
-    /// Starts [`Self::produce_local`] for a caller that starts its next batch only after this has
-    /// returned.
+    /// Starts to append a batch of a prepared write to a partition that this node leads. The caller
+    /// starts its next batch only after this has returned.
     #[doc(hidden)]
     #[boxed]
     pub async fn start_local(

@@ -177,22 +177,13 @@ impl Groups {
         self.bytes + self.pending.size().1 + 2 * LENGTH_BYTES_MAX
     }
 
-    /// Returns the error with which [`Groups::apply`] would refuse to store a classic group; other
-    /// commands pass.
+    /// Returns the error with which [`Groups::apply`] would refuse to store a classic group within
+    /// `capacity`; other commands pass.
     ///
     /// The leader calls this before it proposes. The state of a classic group has no bound of its
     /// own, and one that exceeds the codec's limit must never enter the log.
-    pub fn check_proposal(&self, command: &Command) -> Result<(), Error> {
-        self.check_proposal_within(Capacity::SMALL, command)
-    }
-
-    /// Checks a proposal that will be applied with the given capacity.
     #[doc(hidden)]
-    pub fn check_proposal_within(
-        &self,
-        capacity: Capacity,
-        command: &Command,
-    ) -> Result<(), Error> {
+    pub fn check_proposal(&self, capacity: Capacity, command: &Command) -> Result<(), Error> {
         if let Command::StoreClassic { group, classic } = command {
             self.check_classic(capacity, group, classic, 0)
         } else if let Command::ReplaceClassic { group, classic } = command {

@@ -163,38 +163,12 @@ impl Partition {
         enqueue(&self.group, proposal, ordered, deadline).await
     }
 
-    /// Appends a batch of an idempotent producer at most once and in sequence order. `producers`
-    /// must be the producer state of this partition's state machine.
-    pub async fn append_once(
-        &self,
-        append: BatchAppend,
-        batch: Sequenced,
-        producers: &Arc<ProducerStateManager>,
-    ) -> Receipt {
-        self.append_sequenced(append, batch, producers, None, None).await
-    }
-
-    /// Appends a batch of an idempotent producer at most once.
+    /// Starts to append a batch of an idempotent producer at most once, and returns once the batch
+    /// has its position. `producers` must be the producer state of this partition's state machine.
     ///
-    /// A caller that passes `connection` submits batches one at a time: it holds back the next
-    /// batch until `connection` is notified that the log has this one. A missing batch cannot
-    /// arrive in the meantime, so a gap is rejected at once. If `required_term` is set, the batch
-    /// is appended in no other term.
-    pub async fn append_sequenced(
-        &self,
-        append: BatchAppend,
-        batch: Sequenced,
-        producers: &Arc<ProducerStateManager>,
-        connection: Option<Arc<dyn ProposalObserver>>,
-        required_term: Option<Term>,
-    ) -> Receipt {
-        let deadline = append.deadline;
-        let submitter = Submitter::observed_by(connection);
-        let started = self.start_sequenced(append, batch, producers, submitter, required_term);
-        started.await.wait(deadline).await
-    }
-
-    /// Starts [`Partition::append_sequenced`], and returns once the batch has its position.
+    /// A `submitter` that is in order holds back its next batch until the log has this one. A
+    /// missing batch cannot arrive in the meantime, so a gap is rejected at once. If
+    /// `required_term` is set, the batch is appended in no other term.
     #[doc(hidden)]
     pub async fn start_sequenced(
         &self,

@@ -1,7 +1,7 @@
 //! Log lookups: the end offset of a leader epoch, the maximum timestamp, and whether new records
 //! are available.
 
-use super::{Freshness, LogEnds, Partition, PartitionReadError, StableEnds};
+use super::{Freshness, Partition, PartitionReadError, StableEnds};
 use crate::memory::decompression;
 use crate::stages::{self, Stage};
 use crate::tasks::blocking;
@@ -25,22 +25,11 @@ pub struct EpochEnd {
 }
 
 impl Partition {
-    /// Returns the partition's offset range if `offset` equals the high watermark, and `None`
-    /// otherwise. Fails unless a quorum still follows this replica.
+    /// Returns the partition's offset range if `offset` equals the end that `isolation` sets, and
+    /// `None` otherwise. Fails unless a quorum still follows this replica.
     ///
     /// Consumers poll idle partitions with this call constantly, so it does not prevent a group
     /// from becoming quiescent.
-    pub async fn ends_if_caught_up(
-        &self,
-        offset: u64,
-        deadline: Instant,
-    ) -> Result<Option<LogEnds>, PartitionReadError> {
-        let ends = self.ends_if_nothing_to_read(offset, Isolation::Uncommitted, deadline).await?;
-        Ok(ends.map(|stable| stable.ends))
-    }
-
-    /// Checks as [`Partition::ends_if_caught_up`] does, for a reader that stops at the end that
-    /// `isolation` sets.
     pub async fn ends_if_nothing_to_read(
         &self,
         offset: u64,

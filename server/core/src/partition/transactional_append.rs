@@ -12,7 +12,7 @@ use crate::transaction::{
 };
 use futures::future::BoxFuture;
 use protocol::batch::{Decision, RecordBatch, Sequenced};
-use raft::{Acks, NotAppended, Ordered, Outcome, Payload, Proposal, ProposalObserver};
+use raft::{Acks, NotAppended, Ordered, Outcome, Payload, Proposal};
 use std::sync::Arc;
 use storage::planted;
 use tokio::time::{Instant, timeout_at};
@@ -36,23 +36,8 @@ impl Partition {
         self.state.transactions.gate.ticket(self.leader_term().ok()?, producer_id)
     }
 
-    /// Appends a batch of a transaction, and first opens the transaction in this partition if
-    /// necessary.
-    pub async fn append_transactional(
-        &self,
-        append: BatchAppend,
-        batch: Sequenced,
-        producers: &Arc<ProducerStateManager>,
-        connection: Option<Arc<dyn ProposalObserver>>,
-        enlistment: Enlistment<'_>,
-    ) -> Result<Receipt, Error> {
-        let deadline = append.deadline;
-        let submitter = Submitter::observed_by(connection);
-        let started = self.start_transactional(append, batch, producers, submitter, enlistment);
-        Ok(started.await?.wait(deadline).await)
-    }
-
-    /// Starts [`Partition::append_transactional`], and returns once the batch has its position.
+    /// Starts to append a batch of a transaction, and first opens the transaction in this partition
+    /// if necessary. Returns once the batch has its position.
     #[doc(hidden)]
     pub async fn start_transactional(
         &self,

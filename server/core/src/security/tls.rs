@@ -382,17 +382,8 @@ pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(provider)
 }
 
-/// Returns an HTTP client for requests to other systems. It trusts the system's root certificates
-/// and follows no redirect.
-///
-/// On a machine without root certificates, the client serves plain HTTP and fails every HTTPS
-/// request.
-pub fn https_client(timeout: Duration) -> reqwest::Client {
-    client_builder(timeout).build().unwrap_or_else(|_no_roots| client_without_roots(timeout))
-}
-
 /// Returns an HTTP client for requests to `url`, or explains why this machine cannot verify that
-/// server.
+/// server. The client trusts the system's root certificates and follows no redirect.
 pub fn client_for(url: &str, timeout: Duration) -> Result<reqwest::Client, String> {
     match client_builder(timeout).build() {
         Ok(client) => Ok(client),

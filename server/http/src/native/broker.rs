@@ -106,8 +106,7 @@ pub(super) async fn safe_to_stop(
     State(state): State<HttpState>,
     path: NamedPathParams,
 ) -> Result<Json<StopCheck>, Error> {
-    let (view, reasons) =
-        state.broker.cluster().safe_to_stop_with_reasons(broker_id(&path)?).await?;
+    let (view, reasons) = state.broker.cluster().safe_to_stop(broker_id(&path)?).await?;
     Ok(Json(StopCheck { view, reasons }))
 }
 

@@ -56,7 +56,7 @@ impl Pod {
                         "the external address is now {address}, so this node restarts once that is safe"
                     );
                     let check = server.broker().cluster().safe_to_stop(NodeId(self.node));
-                    if Box::pin(check).await.is_ok_and(|view| view.in_the_way.is_empty()) {
+                    if Box::pin(check).await.is_ok_and(|(view, _)| view.in_the_way.is_empty()) {
                         return;
                     }
                 }

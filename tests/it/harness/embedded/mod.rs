@@ -153,7 +153,7 @@ impl HttpServer {
         let broker = broker.clone();
         let token = shutdown.clone();
         let options = HttpOptions { limits, access, ..HttpOptions::default() };
-        tasks.spawn(server_http::serve(listener, broker, options, token));
+        tasks.spawn(server_http::serve(listener, broker, options, None, token));
         Self { address, shutdown, tasks }
     }
 

@@ -4,9 +4,6 @@
 use super::ClassicMember;
 use serde::{Deserialize, Serialize};
 
-/// A member's protocols with their metadata, in order of preference.
-pub type Protocols = Vec<(String, Vec<u8>)>;
-
 /// The reason why a request is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClassicRejection {

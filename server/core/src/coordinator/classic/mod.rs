@@ -27,7 +27,7 @@ mod tests;
 
 pub use messages::{
     ClassicRejection, ClassicState, JoinOutcome, JoinRequest, JoinResponse, LeaveRequest,
-    Protocols, SyncOutcome, SyncRequest, SyncResponse,
+    SyncOutcome, SyncRequest, SyncResponse,
 };
 pub use rebalancer::Rebalancer;
 
