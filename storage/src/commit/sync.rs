@@ -29,7 +29,6 @@ pub(super) fn barrier(shared: &SharedLogResources<LogCore>, task: &Task<LogCore>
             Err(error) => {
                 if !pending.needs_barrier {
                     tracing::debug!(
-                        target: "storage::engine::segment::writeback",
                         %error,
                         "a background sync failed"
                     );

@@ -95,7 +95,7 @@ impl Cluster {
         for (reason, moves) in std::mem::take(&mut plan.moves) {
             let groups = moves.len();
             if reason == Reason::Repair && moves.iter().any(|it| image.is_coordinator(it.group)) {
-                tracing::debug!(target: "server_broker::cluster::redundancy", "adding replicas to coordinators");
+                tracing::debug!("adding replicas to coordinators");
             }
             let command = Command::MoveReplicas { placed_at, moves, cause: reason.cause() };
             match self.propose(&command, deadline).await? {
