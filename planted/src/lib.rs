@@ -17,7 +17,6 @@ macro_rules! bugs {
     ($($bug:ident = $name:literal $about:literal;)*) => {
         /// A planted bug.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        #[non_exhaustive]
         pub enum Bug { $(#[doc = $about] $bug,)* }
 
         impl Bug {
@@ -174,7 +173,6 @@ impl Bug {
 /// # Panics
 /// Panics if the environment variable names an unknown bug, because such a test run would prove
 /// nothing.
-#[doc(hidden)]
 pub fn is_planted(bug: Bug) -> bool {
     static PLANTED: OnceLock<Option<Bug>> = OnceLock::new();
     let planted = PLANTED.get_or_init(|| {

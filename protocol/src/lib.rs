@@ -24,10 +24,8 @@ mod assignor;
 pub mod batch;
 pub mod canonical;
 mod error;
-#[doc(hidden)]
 pub mod guard;
 pub mod kafka;
-#[doc(hidden)]
 pub mod levels;
 pub mod partitioner;
 pub mod path;

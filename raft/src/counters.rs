@@ -45,7 +45,6 @@ pub struct GroupCounters {
 
 /// The counts of pipelined replication by the leaders on a node since startup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PipelineCounters {
     /// AppendEntries requests that were sent while earlier entries were in flight to the same
     /// follower.

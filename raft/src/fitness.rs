@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 
 /// The restriction on an unfit node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Unfit {
     /// It receives no leadership transfers.
     ToLead,

@@ -38,13 +38,10 @@ pub mod transport;
 mod vote_check;
 mod watermark;
 
-#[doc(hidden)]
 pub use adapter::differences::{Difference, Differences, Side, Subject};
 pub use counters::{GroupCounters, PipelineCounters};
-#[doc(hidden)]
 pub use fitness::Unfit;
 pub use followers::{FollowerObserver, StoredBy};
-#[doc(hidden)]
 pub use group::capture::Captured;
 pub use group::handle::{Group, GroupSpec, ReplicaProgress};
 pub use group::incomplete::MissingRecords;
@@ -53,13 +50,11 @@ pub use group::outcome::{Acks, Appended, NotAppended, Outcome, ReadRefused};
 pub use group::proposal::{Ordered, Payload, Proposal};
 pub use group::state::GroupHealth;
 pub use group::ticket::{ProposalObserver, ProposalProgress, Queued, Timeline};
-#[doc(hidden)]
 pub use healing::{Cut, Verdict};
 pub use machine::{Machine, NoCommands};
 pub use member::Member;
 pub use node::{Node, NodeOptions};
 pub use offline::{LastVote, read_membership, read_vote, take_over};
-#[doc(hidden)]
 pub use offline::{checkpoint_position, start_from};
 pub use role::Role;
 pub use storage::{
@@ -74,5 +69,4 @@ pub use watermark::Watermark;
 pub fn machine_state(checkpoint: &[u8]) -> std::io::Result<Vec<u8>> {
     adapter::checkpoint::Checkpoint::decode(checkpoint).map(|checkpoint| checkpoint.machine)
 }
-#[doc(hidden)]
 pub use vote_check::check_vote;

@@ -49,7 +49,6 @@ pub trait Machine: Send + 'static {
     /// Serializes the complete state so that it can be restored on any replica.
     fn checkpoint(&self) -> Vec<u8>;
     /// Serializes the part of the state that is the same on all replicas after the same entry.
-    #[doc(hidden)]
     fn comparable_state(&self) -> Vec<u8> {
         self.checkpoint()
     }

@@ -243,7 +243,6 @@ impl Node {
     }
 
     /// Starts the node as [`Node::start`] does, with the given limits and cores for its transport.
-    #[doc(hidden)]
     pub fn start_within(
         options: NodeOptions,
         limits: Limits,
@@ -325,13 +324,11 @@ impl Node {
     }
 
     /// Delays every other round, so that tests find proposals in the inbox even without load.
-    #[doc(hidden)]
     pub fn force_pacing(&self) {
         self.inner.forced_pacing.enable();
     }
 
     /// Replaces the set of unfit nodes, which may include this one.
-    #[doc(hidden)]
     pub fn set_unfit(&self, nodes: BTreeMap<NodeId, Unfit>) {
         self.inner.unfit.replace(nodes);
     }
@@ -564,7 +561,6 @@ impl Node {
     }
 
     /// Returns the groups whose log has damage, or that damage has stopped.
-    #[doc(hidden)]
     pub fn in_need_of_healing(&self) -> Vec<GroupId> {
         let mut ids = self.stopped_by(Fault::Damaged);
         if self.inner.store.has_had_faults() {
@@ -581,7 +577,6 @@ impl Node {
 
     /// Makes one attempt to repair a group's log from its replicas on `peers`. The local one,
     /// `own`, may be running, stopped or unable to open.
-    #[doc(hidden)]
     pub fn heal<'a>(
         &'a self,
         id: GroupId,
@@ -686,7 +681,6 @@ impl Node {
     }
 
     /// Connects [`NodeId::WHOEVER`] to another node, if its name has several addresses.
-    #[doc(hidden)]
     pub fn try_next_join_address(&self) {
         self.inner.transport.try_next_join_address();
     }
@@ -715,19 +709,16 @@ impl Node {
     }
 
     /// Returns the peer's rejection of the last connection attempt.
-    #[doc(hidden)]
     pub fn rejection(&self, node: NodeId) -> Option<HandshakeRejection> {
         self.inner.transport.rejection(node)
     }
 
     /// Returns whether the first connection attempt to a peer has no outcome yet.
-    #[doc(hidden)]
     pub fn is_first_dial_pending(&self, node: NodeId) -> bool {
         self.inner.transport.is_first_dial_pending(node)
     }
 
     /// Returns whether the peer aborted the last handshake, as it does if it has another secret.
-    #[doc(hidden)]
     pub fn refuses_secret(&self, node: NodeId) -> bool {
         self.inner.transport.refuses_secret(node)
     }

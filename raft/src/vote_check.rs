@@ -6,7 +6,6 @@ use storage::Log;
 
 /// Fails if a log has an entry of a later term than its vote. A replica saves the vote of a term
 /// before it accepts any entry of it, so it may have forgotten a vote and must not cast another.
-#[doc(hidden)]
 pub fn check_vote(log: &Log) -> io::Result<()> {
     let (Some(vote), Some(last)) = (read_vote(log)?, log.state().last) else { return Ok(()) };
     // A sole voter cannot have voted for a rival.

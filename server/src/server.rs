@@ -99,7 +99,6 @@ impl Server {
 
     /// Like [`Server::start`], with the opened tier location of `config`.
     // The future is boxed, because each crate that awaits an `async fn` compiles all of it again.
-    #[doc(hidden)]
     pub fn start_node(
         config: Config,
         tier: Option<Arc<dyn ObjectStore>>,

@@ -53,7 +53,6 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
 
 /// Decodes as [`decode`] does, with another limit. The limit counts each integer at the full width
 /// of its type, so a value of many small integers reaches it long before its encoding does.
-#[doc(hidden)]
 pub fn decode_within<T: DeserializeOwned, const BYTES_MAX: usize>(bytes: &[u8]) -> io::Result<T> {
     let invalid = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
     let body = match bytes {

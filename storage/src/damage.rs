@@ -30,7 +30,6 @@ impl Patch {
     }
 }
 
-#[doc(hidden)]
 impl Store {
     /// Returns the damage that reads or an attempt to open the log have met. Headers that can be
     /// reconstructed from the same file are repaired, and not reported.

@@ -104,7 +104,6 @@ pub fn of_storage(error: &io::Error) -> Option<Fault> {
 }
 
 /// Returns the damaged offsets at which a read has failed, if the error has them.
-#[doc(hidden)]
 pub fn offsets_of(error: &io::Error) -> Option<Range<Offset>> {
     error.get_ref()?.downcast_ref::<ContextualError>()?.offsets.clone()
 }

@@ -4,7 +4,6 @@ use std::io;
 
 /// Damage that did not keep a store from opening.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Finding {
     /// The file and its damage.
     pub message: String,

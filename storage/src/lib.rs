@@ -27,7 +27,6 @@ mod clock;
 pub mod codec;
 mod commit;
 mod counters;
-#[doc(hidden)]
 pub mod damage;
 mod database;
 mod directory;
@@ -46,7 +45,6 @@ mod log;
 mod memory;
 mod numbers;
 pub mod pack;
-#[doc(hidden)]
 pub mod private;
 mod progress;
 mod restart;
@@ -62,35 +60,26 @@ mod tables;
 mod waiting;
 
 pub use clock::Clock;
-#[doc(hidden)]
 pub use commit::CommitStep;
 pub use counters::Counters;
 pub use durations::{DURATION_BOUNDS_US, DurationCounts, Durations};
-#[doc(hidden)]
 pub use engine::batches::{BATCH_OVERHEAD_BYTES, ReadPlan};
 pub use entry::{Entry, EntryKind, Header, Marker, StoredEntry};
 pub use fault::Fault;
-#[doc(hidden)]
 pub use finding::Finding;
 pub use flush::FlushPolicy;
 pub use ids::{GroupId, Index, Offset, Position, Term};
-#[doc(hidden)]
 pub use log::Remains;
 pub use log::{CompletionCallback, Log, LogState, SealedEnd};
-#[doc(hidden)]
 pub use log::{Note, surplus_checkpoints};
 pub use memory::MemoryPart;
-#[doc(hidden)]
 pub use memory::StoreMemory;
 pub use planted::{self as sabotage, planted};
-#[doc(hidden)]
 pub use progress::CommitProgress;
 pub use protocol::batch;
 pub use roll::Roll;
-#[doc(hidden)]
 pub use salvage::Salvage;
 pub use space::{DiskSpace, DiskState, SpaceOptions};
 pub use state::{Change, State, Table};
 pub use store::{CommitCycles, EngineKind, Store, StoreOptions};
-#[doc(hidden)]
 pub use waiting::{set_disk_wait_hook, wait_for_disk};

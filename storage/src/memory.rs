@@ -27,7 +27,6 @@ impl MemoryPart {
 
 /// The limits of a store's caches and queues other than the tail cache, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StoreMemory {
     /// The page cache of each sled database.
     pub database_cache: usize,

@@ -45,7 +45,6 @@ pub struct PackIndex {
 
 /// One pack of an index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PackSummary {
     /// The index of the pack's entry.
     pub index: Index,

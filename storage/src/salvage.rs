@@ -123,7 +123,6 @@ fn cover(sources: &[Source], offsets: &Range<Offset>) -> (Vec<Source>, Vec<Range
     (pieces, gaps)
 }
 
-#[doc(hidden)]
 impl Store {
     /// Reads a whole log, without opening it.
     pub fn salvage(&self, group: GroupId) -> io::Result<Salvage> {

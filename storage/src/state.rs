@@ -271,7 +271,6 @@ impl State {
     }
 
     /// Returns the last known size of the database file, without querying the file system.
-    #[doc(hidden)]
     pub fn known_file_bytes(&self) -> u64 {
         self.inner.tables.database.known_file_bytes()
     }
@@ -283,7 +282,6 @@ impl State {
 
     /// Registers `hook` to run after every durable flush, before the flush returns. Tests use it to
     /// snapshot the directory as a power loss would leave it.
-    #[doc(hidden)]
     pub fn after_flush(&self, hook: impl Fn() + Send + Sync + 'static) {
         self.inner.tables.database.after_flush(Box::new(hook));
     }

@@ -132,19 +132,16 @@ impl CommitCycles {
 
     /// Starts every task that may run now, and returns the steps that are new since the last call.
     /// The caller runs them in any order.
-    #[doc(hidden)]
     pub fn start(&self) -> Vec<CommitStep> {
         self.driver.start()
     }
 
     /// Runs a step of [`CommitCycles::start`].
-    #[doc(hidden)]
     pub fn run_step(&self, step: CommitStep) {
         self.driver.run_step(step);
     }
 
     /// Returns when a task is due even if no further operation arrives.
-    #[doc(hidden)]
     pub fn next_deadline(&self) -> Option<Instant> {
         self.driver.next_deadline()
     }
@@ -198,14 +195,12 @@ impl Store {
 
     /// Opens the store as [`Store::open`] does, even if damage to the journal or to the database of
     /// the sled engine may have **lost acknowledged writes**.
-    #[doc(hidden)]
     pub fn open_accepting_loss(options: StoreOptions) -> io::Result<Self> {
         Self::start_tool(options, Purpose::AcceptLoss)
     }
 
     /// Opens a **disposable copy** of a data directory despite any damage. If the state is lost, it
     /// is replaced with an empty one, and the logs must not be opened.
-    #[doc(hidden)]
     pub fn open_for_salvage(options: StoreOptions) -> io::Result<Self> {
         Self::start_tool(options, Purpose::Salvage)
     }
@@ -235,13 +230,11 @@ impl Store {
     }
 
     /// Returns the damage that was found outside the logs when the store was opened.
-    #[doc(hidden)]
     pub fn findings(&self) -> &[Finding] {
         &self.inner.found.findings
     }
 
     /// Returns whether the store has the node's state, which only a salvaged copy may lack.
-    #[doc(hidden)]
     pub fn has_state(&self) -> bool {
         self.inner.found.has_state
     }
@@ -253,7 +246,6 @@ impl Store {
     }
 
     /// Opens the store as [`Store::open_with`] does, within the given memory and cores.
-    #[doc(hidden)]
     pub fn open_within(
         options: StoreOptions,
         space: SpaceOptions,
@@ -392,20 +384,17 @@ impl Store {
     }
 
     /// Returns the data directory.
-    #[doc(hidden)]
     pub fn dir(&self) -> &Path {
         &self.inner.options.dir
     }
 
     /// Samples the progress of the commit tasks, without waiting for them.
-    #[doc(hidden)]
     pub fn commit_progress(&self) -> CommitProgress {
         let shared = &self.inner.shared;
         shared.steps.sample(shared.queue.depth_and_bytes().0 > 0)
     }
 
     /// Returns the number of completed barriers.
-    #[doc(hidden)]
     pub fn barriers(&self) -> u64 {
         self.inner.shared.totals.snapshot().barriers
     }
@@ -414,7 +403,6 @@ impl Store {
     ///
     /// A simulated disk stalls by delaying commit tasks. A stepped store therefore adds a
     /// task instead, and [`Store::commit_progress`] shows whether it runs.
-    #[doc(hidden)]
     pub fn probe_disk(&self) -> io::Result<()> {
         match &self.inner.driver {
             CommitDriver::Threads(_) => probe(&*self.inner.options.disk, self.dir()),
@@ -447,7 +435,6 @@ impl Store {
     }
 
     /// Returns the number of free bytes below which the disk is low.
-    #[doc(hidden)]
     pub fn low_threshold(&self) -> u64 {
         self.inner.shared.space.low_threshold()
     }

@@ -41,12 +41,10 @@ mod varint;
 mod xerial;
 
 pub use build::BatchBuilder;
-#[doc(hidden)]
 pub use checksum::append_checksum;
 pub use compression::{Compression, UnknownCompression};
 pub use encoded::EncodedRecord;
 pub use error::BatchError;
-#[doc(hidden)]
 pub use header::record_timestamp;
 pub use header::{HEADER_BYTES, Sequenced, is_empty, record_count, stamped_prefix, summary};
 pub use marker::{Decision, is_control, is_transactional};

@@ -16,7 +16,6 @@ use tokio::time::Instant;
 
 /// The state of a replica after some entries. The default is the state before the first.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Captured {
     /// The first entry that the state does not cover.
     pub next_index: Index,
@@ -44,7 +43,6 @@ impl Captured {
     }
 }
 
-#[doc(hidden)]
 impl Membership {
     /// Returns the payload of an entry that makes these voters the only members.
     pub fn voters_payload(&self) -> Bytes {
@@ -53,7 +51,6 @@ impl Membership {
     }
 }
 
-#[doc(hidden)]
 impl Group {
     /// Returns the state after the last applied entry, or `None` if the replica has stopped.
     pub fn capture(&self) -> BoxFuture<'_, Option<Captured>> {

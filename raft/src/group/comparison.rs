@@ -15,7 +15,6 @@ use tokio::sync::oneshot;
 /// so it replies with a value that no state is expected to have.
 const DIVERGED_DIGEST: u64 = u64::MAX;
 
-#[doc(hidden)]
 impl Group {
     /// Returns the identity of this replica.
     pub fn member(&self) -> Member {

@@ -235,7 +235,6 @@ impl Group {
 
     /// Returns whether this replica is leader and the other in-sync voters form a quorum without
     /// it.
-    #[doc(hidden)]
     pub fn has_quorum_without_leader(&self) -> bool {
         let Some(followers) = self.replicas() else { return false };
         let voters = followers.iter().filter(|follower| follower.voter).count() + 1;
@@ -259,7 +258,6 @@ impl Group {
     }
 
     /// Seals the active segment, which is then purged if its records are already released.
-    #[doc(hidden)]
     pub async fn seal(&self) -> io::Result<()> {
         let log = self.inner.log.clone();
         blocking(move || log.seal()).await?;
@@ -304,7 +302,6 @@ impl Group {
 
     /// Gives a proposal its place in the order of the log, without waiting for its outcome. It
     /// usually completes at once. A later proposal enters the log in the same term only after it.
-    #[doc(hidden)]
     pub fn enqueue(
         &self,
         proposal: Proposal,
@@ -427,7 +424,6 @@ impl Group {
     }
 
     /// Reads as [`Group::read_below`] does, on the calling thread.
-    #[doc(hidden)]
     pub fn read_blocking(
         &self,
         from: Offset,
@@ -478,14 +474,12 @@ impl Group {
     }
 
     /// Returns whether the leadership may be transferred to `follower`.
-    #[doc(hidden)]
     pub fn may_succeed(&self, follower: &ReplicaProgress) -> bool {
         follower.voter && follower.in_sync && !self.inner.unfit.contains(follower.member.node)
     }
 
     /// Returns whether the disk of this replica has stalled. It is then out of sync, even if it
     /// leads.
-    #[doc(hidden)]
     pub fn is_stalled(&self) -> bool {
         self.inner.unfit.is_stalled(self.inner.node)
     }
@@ -532,7 +526,6 @@ impl Group {
     }
 
     /// Returns whether a follower keeps up with the Raft log, even if its records are wrong.
-    #[doc(hidden)]
     pub fn is_caught_up(&self, follower: &ReplicaProgress) -> bool {
         let applied = self.watermark().applied.unwrap_or(Index::ZERO);
         follower.alive && follower.matching.is_some_and(|last| self.is_within_lag(last, applied))

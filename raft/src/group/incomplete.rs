@@ -28,9 +28,7 @@ use tokio::time::{Instant, sleep};
 const HAND_OVER_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The records that a replica lacks at the start of its log.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MissingRecords {
     /// The offsets of the records.
     pub offsets: Range<Offset>,
@@ -86,7 +84,6 @@ impl Group {
     }
 
     /// Returns the records that this replica lacks, unless it [has all](Self::has_log_start).
-    #[doc(hidden)]
     pub fn missing_records(&self) -> Option<MissingRecords> {
         let replica = &self.inner.replica;
         let offsets = replica.gap.offsets()?;
@@ -104,7 +101,6 @@ impl Group {
     }
 
     /// Returns the missing records if catching up will not bring them.
-    #[doc(hidden)]
     pub fn lasting_gap(&self) -> Option<MissingRecords> {
         let missing = self.missing_records()?;
         (missing.holders.is_some() || self.inner.replica.gap.is_lasting()).then_some(missing)

@@ -125,7 +125,6 @@ impl State {
 }
 
 /// A proposal in the inbox of its group. Dropping it does not withdraw the proposal.
-#[doc(hidden)]
 pub struct Queued {
     pub(super) ticket: Arc<Ticket>,
     /// A proposal of the round that was in flight when this one had to wait. In the ticket, it

@@ -53,12 +53,10 @@ pub trait Handler: Send + Sync + 'static {
         true
     }
     /// Returns whether the local replica of the group may vote and follow a leader.
-    #[doc(hidden)]
     fn takes_part_in(&self, _group: GroupId) -> bool {
         true
     }
     /// Returns whether the `state` of a leader's snapshot may replace that of the local replica.
-    #[doc(hidden)]
     fn accepts_snapshot(&self, _group: GroupId, _state: &[u8]) -> bool {
         true
     }

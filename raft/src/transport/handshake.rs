@@ -64,7 +64,6 @@ pub struct Hello {
 
 /// The coarse rejection reason that is sent to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RejectionCode {
     /// The reason is recorded only in the acceptor's log.
     NotAdmitted,
@@ -132,7 +131,6 @@ impl RejectionCode {
 
 /// A rejected handshake.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HandshakeRejection {
     /// The coarse reason, which is all that the acceptor sends.
     pub code: RejectionCode,

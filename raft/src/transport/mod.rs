@@ -66,7 +66,6 @@ pub use counters::Counters;
 pub use frame::MESSAGE_BYTES_MAX;
 pub use handler::{Handler, HandlerResult, ProtocolViolation, Request};
 pub use handshake::Hello;
-#[doc(hidden)]
 pub use handshake::{HandshakeRejection, RejectionCode};
 pub use lane::{ConnectionClass, PerClass};
 pub use limits::*;
@@ -127,7 +126,6 @@ impl Transport {
     }
 
     /// Starts a transport whose number of data connections suits a node with `cores` cores.
-    #[doc(hidden)]
     pub fn start_with_cores(
         limits: Limits,
         cores: usize,

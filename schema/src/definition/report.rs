@@ -16,7 +16,6 @@ pub struct Budget {
 
 /// A reason why one schema cannot read the data of another.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Incompatibility {
     /// The field, such as `Order.lines[].price`. A root without a name is `$`, and any key of a map
     /// is `*`.

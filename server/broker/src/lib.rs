@@ -82,7 +82,6 @@ pub use lag::{ConnectionReads, ReadStarts};
 pub use limits::LimitUse;
 pub use loss::{AcceptedLoss, Losses};
 pub use metrics::Metrics;
-#[doc(hidden)]
 pub use monitor::{EventGap, EventPosition, Timeline};
 pub use monitor::{LAG_SERIES_MAX, Monitor, RequestView};
 pub use queues::PartitionDetails;
@@ -95,7 +94,6 @@ pub use read::{
     TopicFetch, TopicSearch, long_poll,
 };
 pub use replicas::EndCopied;
-#[doc(hidden)]
 pub use replicas::KeyedRequest;
 pub use replicas::ReadSource;
 pub use replicas::{
@@ -179,25 +177,21 @@ impl Broker {
     }
 
     /// Returns the schema registry.
-    #[doc(hidden)]
     pub fn schemas(&self) -> &Schemas {
         &self.components.schemas
     }
 
     /// Returns the interface for comparing and repairing replicas.
-    #[doc(hidden)]
     pub fn comparisons(&self) -> &Comparisons {
         &self.components.comparisons
     }
 
     /// Returns the interface for accepting the loss of records.
-    #[doc(hidden)]
     pub fn losses(&self) -> &Arc<Losses> {
         &self.components.losses
     }
 
     /// Returns the tiered storage.
-    #[doc(hidden)]
     pub fn tiering(&self) -> &Tiering {
         &self.components.tiering
     }

@@ -92,7 +92,6 @@ impl Limit {
 /// The use of one limit. If the limit applies to each coordinator or partition, this is the
 /// fullest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LimitUse {
     limit: Limit,
     /// The cluster, broker, coordinator or partition to which the figures belong.
@@ -135,13 +134,11 @@ fn fullest(uses: impl IntoIterator<Item = LimitUse>) -> Vec<LimitUse> {
 
 impl Broker {
     /// Returns the use of each limit, as far as this node holds what is limited.
-    #[doc(hidden)]
     pub fn limits(&self) -> Vec<LimitUse> {
         self.components.limits()
     }
 
     /// Returns a warning for each limit that is nearly reached on any broker that responds.
-    #[doc(hidden)]
     #[boxed]
     pub async fn limit_warnings(&self) -> Vec<String> {
         let router = &self.components.router;

@@ -41,7 +41,6 @@ pub struct Metrics {
 
 impl Broker {
     /// Returns the size of the database in `state/`.
-    #[doc(hidden)]
     pub fn state_bytes(&self) -> u64 {
         self.components.replicas.store().state().known_file_bytes()
     }

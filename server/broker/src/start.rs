@@ -189,7 +189,6 @@ impl Broker {
     }
 
     /// See [`Node::force_pacing`].
-    #[doc(hidden)]
     pub fn force_pacing(&self) {
         self.components.router.node().force_pacing();
     }

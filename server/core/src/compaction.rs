@@ -114,7 +114,6 @@ impl Compactions {
 
     /// Returns these decisions without the expiries of tombstones at or after `limit`, the offset
     /// below which every replica allows them.
-    #[doc(hidden)]
     #[must_use]
     pub fn expiring_below(mut self, limit: Offset) -> Self {
         self.waiting.retain(|(upto, _)| *upto <= limit);
@@ -138,7 +137,6 @@ impl CompactionPolicy {
 
     /// Returns the next decision for a log, if one is due. The goal reaches at least `overdue`,
     /// which comes from [`AppendTimes::overdue`].
-    #[doc(hidden)]
     pub fn due_with_lag(
         &self,
         log: Extent<'_>,

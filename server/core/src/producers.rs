@@ -23,7 +23,6 @@ pub use id::{KEY_BYTES_MAX, NAME_BYTES_MAX, ProducerId};
 pub use sequencer::{
     Claim, ClaimResult, EarlierAttempt, GapWait, ProducerChange, ProducerStateManager,
 };
-#[doc(hidden)]
 pub use stamp::{KeyClaim, Stamp};
 pub use table::{
     ProducerCheckpoint, ProducerMemoryUsage, ProducerSummary, SequenceRejection, Table,

@@ -76,7 +76,6 @@ impl Retention {
     }
 
     /// Returns when the records of a log would be removed if it received no others.
-    #[doc(hidden)]
     pub fn removals(&self, log: Extent<'_>) -> Removals {
         let sealed = log.sealed.iter().map(|end| (end, true));
         let segments = sealed.chain(log.active.iter().map(|end| (end, false)));
@@ -101,7 +100,6 @@ impl Retention {
     }
 
     /// Returns whether these limits can remove a record sooner than `other` does.
-    #[doc(hidden)]
     pub fn is_stricter_than(&self, other: &Self) -> bool {
         let is_lower = |own: Option<u64>, other: Option<u64>| {
             own.is_some_and(|own| other.is_none_or(|other| own < other))
@@ -125,7 +123,6 @@ fn newest_ms(end: &SealedEnd) -> Option<i64> {
 }
 
 /// Ascending offsets, each with the time by which the records below it are removed.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct Removals(Vec<(u64, i64)>);
 

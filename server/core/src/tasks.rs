@@ -37,7 +37,6 @@ type AnyResult = Box<dyn Any + Send>;
 
 /// Returns the number of cores by which a node sizes its pools: the workers of its runtime. They
 /// follow the machine and its cgroup, or `TOKIO_WORKER_THREADS`. A simulation has one.
-#[doc(hidden)]
 pub fn cores() -> usize {
     Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers())
 }
@@ -80,7 +79,6 @@ fn spawn_blocking(work: Box<dyn FnOnce() -> AnyResult + Send>) -> JoinHandle<Any
 
 /// Runs work as [`blocking`] does, but never queues it behind work that waits for a disk. The
 /// caller limits how much of it runs at a time.
-#[doc(hidden)]
 #[expect(clippy::disallowed_methods, reason = "all blocking work is spawned here")]
 pub fn unqueued<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {

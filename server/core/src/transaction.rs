@@ -59,7 +59,6 @@ impl TransactionalId {
     }
 
     /// Returns the number of the coordinator that owns an internal id.
-    #[doc(hidden)]
     pub fn internal_coordinator(&self) -> Option<usize> {
         self.0.strip_prefix(INTERNAL_PREFIX)?.split_once('-')?.0.parse().ok()
     }

@@ -77,7 +77,6 @@ impl Default for KafkaMetrics {
 
 impl KafkaMetrics {
     /// Creates the metrics of listeners that keep to a node's memory limit.
-    #[doc(hidden)]
     pub fn within(node: &NodeMemory) -> Self {
         Self { memory: KafkaMemory::within(node), ..Self::default() }
     }

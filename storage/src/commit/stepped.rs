@@ -12,7 +12,6 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 /// The next step of a task: its I/O or its end.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CommitStep(u64);
 

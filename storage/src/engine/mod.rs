@@ -128,7 +128,6 @@ pub trait Engine: Send + Sync + 'static {
     fn write(&self, segment: SegmentId, frames: &[Frame]) -> io::Result<()>;
 
     /// Appends frames whose batches are known to match their own checksums.
-    #[doc(hidden)]
     fn write_verified(&self, segment: SegmentId, frames: &[Frame]) -> io::Result<()> {
         self.write(segment, frames)
     }
@@ -138,25 +137,21 @@ pub trait Engine: Send + Sync + 'static {
     fn barrier(&self, dirty: &[SegmentId]) -> io::Result<()>;
 
     /// Runs a [`Engine::barrier`], but leaves any background work to [`Engine::upkeep`].
-    #[doc(hidden)]
     fn shared_barrier(&self, dirty: &[SegmentId]) -> io::Result<()> {
         self.barrier(dirty)
     }
 
     /// Runs a barrier for one log, without waiting for those of other logs if that is possible.
-    #[doc(hidden)]
     fn direct_barrier(&self, dirty: &[SegmentId]) -> io::Result<()> {
         self.barrier(dirty)
     }
 
     /// Returns whether there is background work, without waiting for the disk.
-    #[doc(hidden)]
     fn needs_upkeep(&self) -> bool {
         false
     }
 
     /// Runs a step of the background work, and returns whether the next one can follow at once.
-    #[doc(hidden)]
     fn upkeep(&self) -> bool {
         false
     }
@@ -196,7 +191,6 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Returns the first of a segment's `entries` that ends after `offset`, or the end of the
     /// range.
-    #[doc(hidden)]
     fn find(&self, segment: SegmentId, entries: Range<Index>, offset: Offset) -> io::Result<Index> {
         let Range { start: mut low, end: mut high } = entries;
         while low < high {
@@ -214,7 +208,6 @@ pub trait Engine: Send + Sync + 'static {
     }
 
     /// Extends a plan by a segment's `entries`, without reading their payloads.
-    #[doc(hidden)]
     fn plan(
         &self,
         segment: SegmentId,
@@ -235,12 +228,10 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Extends a plan as [`Engine::plan`] does if that needs no I/O, and otherwise leaves it
     /// unchanged.
-    #[doc(hidden)]
     fn plan_from_memory(&self, _segment: SegmentId, _plan: &mut ReadPlan) {}
 
     /// Passes a segment's `entries` to a read until it is done. Verifies each payload that the read
     /// takes.
-    #[doc(hidden)]
     fn read_batches(
         &self,
         segment: SegmentId,
@@ -269,13 +260,11 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Returns the frames of a segment from entry `from` on, and continues after damage. The
     /// segment need not be open, and one that is missing has no frames.
-    #[doc(hidden)]
     fn search(self: Arc<Self>, _segment: SegmentId, _from: Index) -> io::Result<Search> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
     /// Begins to rebuild a segment that receives no writes. It need not be open, or exist.
-    #[doc(hidden)]
     fn rebuild(
         self: Arc<Self>,
         _segment: SegmentId,
@@ -285,17 +274,14 @@ pub trait Engine: Send + Sync + 'static {
     }
 
     /// Forgets where the frames of a sealed segment are, so that reads find those after a hole.
-    #[doc(hidden)]
     fn reindex(&self, _segment: SegmentId) {}
 
     /// Returns whether a segment is missing, or ends in a way that no crash can cause.
-    #[doc(hidden)]
     fn has_lost_end(&self, segment: SegmentId) -> io::Result<bool> {
         Ok(!self.segments(segment.group)?.contains(&segment))
     }
 
     /// Returns the last entry of the torn tail that [`Engine::recover`] has truncated, if known.
-    #[doc(hidden)]
     fn torn_end(&self, _segment: SegmentId) -> Option<Position> {
         None
     }
@@ -310,7 +296,6 @@ pub trait Engine: Send + Sync + 'static {
     }
 
     /// Makes the segments durable without the help of any other file, after the last write.
-    #[doc(hidden)]
     fn close(&self) -> io::Result<()> {
         Ok(())
     }

@@ -98,7 +98,6 @@ impl SledEngine {
 
     /// Registers `hook` to run after every barrier, before the barrier returns. Tests use it to
     /// snapshot the directory as a power loss would leave it.
-    #[doc(hidden)]
     pub fn after_flush(&self, hook: impl Fn() + Send + Sync + 'static) {
         self.database.tables.database.after_flush(Box::new(hook));
     }

@@ -121,7 +121,6 @@ impl Log {
     }
     /// Promises that each appended batch matches its own checksum, from which that of its frame is
     /// then derived. A batch that does not match reads back as damaged.
-    #[doc(hidden)]
     pub fn assume_verified_batches(&self) {
         self.core.assume_verified_batches();
     }
@@ -145,13 +144,11 @@ impl Log {
         self.core.append(entries, Completion::new(done))
     }
     /// Returns whether an append of `bytes` payload bytes would wait for the commit queue.
-    #[doc(hidden)]
     pub fn is_queue_full_for(&self, bytes: usize) -> bool {
         self.core.shared.queue.is_full_for(bytes)
     }
     /// Returns the payload bytes in `range` without I/O. An entry that is not in memory counts with
     /// the average size in its segment.
-    #[doc(hidden)]
     pub fn estimate_bytes(&self, range: Range<Index>) -> u64 {
         self.core.estimate_bytes(range)
     }
@@ -227,12 +224,10 @@ impl Log {
         self.core.read_around_damage(|| self.core.read(from, below, bytes_max))
     }
     /// Finds the size of a [`Log::read`] without reading a record. It may load an index.
-    #[doc(hidden)]
     pub fn plan(&self, plan: &mut ReadPlan) {
         self.core.plan(plan);
     }
     /// Extends a plan as far as possible without I/O, and returns whether it is complete.
-    #[doc(hidden)]
     pub fn plan_from_memory(&self, plan: &mut ReadPlan) -> bool {
         let is_packed = || self.core.packs().is_some_and(|packs| plan.next < packs.end());
         plan.is_done() || (!is_packed() && self.core.plan_from_memory(plan))
@@ -268,7 +263,6 @@ impl Log {
     }
 
     /// Reads the index of packs at `position`, if the log has that entry.
-    #[doc(hidden)]
     pub fn pack_index_at(&self, position: Position) -> io::Result<Option<PackIndex>> {
         self.core.pack_index_at(position)
     }
@@ -361,7 +355,6 @@ impl Log {
     }
     /// Returns the last entry of the torn tail that was truncated when the log was opened. Damage
     /// to an acknowledged write looks the same.
-    #[doc(hidden)]
     pub fn torn_end(&self) -> Option<Position> {
         let first = self.core.lock().catalogue.active.as_ref()?.first;
         self.core.shared.engine.torn_end(SegmentId { group: self.group(), first })
@@ -447,7 +440,6 @@ impl Log {
 
     /// Remembers the number of records in a range that compaction has changed. `state` identifies
     /// how far the log is compacted.
-    #[doc(hidden)]
     pub fn put_compacted_count(
         &self,
         offsets: Range<Offset>,
@@ -458,37 +450,31 @@ impl Log {
     }
 
     /// Returns the number that [`Log::put_compacted_count`] stored for this range and state.
-    #[doc(hidden)]
     pub fn compacted_count(&self, offsets: Range<Offset>, state: u64) -> io::Result<Option<u64>> {
         self.core.compacted_count(offsets, state)
     }
 
     /// Stores durably how far the log is compacted.
-    #[doc(hidden)]
     pub fn put_compaction_progress(&self, progress: &[u8]) -> io::Result<()> {
         self.core.put_compaction_progress(progress)
     }
 
     /// Returns what [`Log::put_compaction_progress`] stored.
-    #[doc(hidden)]
     pub fn compaction_progress(&self) -> io::Result<Option<Vec<u8>>> {
         self.core.compaction_progress()
     }
 
     /// Stores a value beside the log.
-    #[doc(hidden)]
     pub fn put_note(&self, note: Note, value: &[u8]) -> io::Result<()> {
         self.core.put_note(note, value)
     }
 
     /// Returns the value that [`Log::put_note`] stored.
-    #[doc(hidden)]
     pub fn note(&self, note: Note) -> io::Result<Option<Vec<u8>>> {
         self.core.note(note)
     }
 
     /// Durably removes a value.
-    #[doc(hidden)]
     pub fn remove_note(&self, note: Note) -> io::Result<()> {
         self.core.remove_note(note)
     }
@@ -552,7 +538,6 @@ impl Log {
     }
 
     /// Returns the holes that are known so far, without I/O.
-    #[doc(hidden)]
     pub fn known_damage(&self) -> Damage {
         self.core.lock().damage.damage()
     }
@@ -568,7 +553,6 @@ impl Log {
     }
 
     /// Returns the current estimate of the space on the log's disk.
-    #[doc(hidden)]
     pub fn disk_space(&self) -> DiskSpace {
         self.core.shared.space.current()
     }

@@ -9,7 +9,6 @@ use std::io;
 
 /// The name of a value that is stored beside a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Note {
     /// The times of the replica's compaction passes. A power loss may revert the value.
     PassTimes,

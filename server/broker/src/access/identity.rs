@@ -51,7 +51,6 @@ impl Identity {
     }
 
     /// Returns the identity that a verified client certificate proves, if it names a user.
-    #[doc(hidden)]
     pub fn of_certificate(tls: &Tls, certificate: &CertificateDer<'_>) -> Option<Self> {
         let proof = Credential::Certificate { issued_ms: issued_at(certificate)? };
         Some(Self { user: tls.user_of(certificate)?, proof })

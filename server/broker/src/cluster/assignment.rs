@@ -53,7 +53,6 @@ impl ReplicaAssignment {
 
     /// Checks that it puts each of `partitions` on `factor` different brokers that accept new
     /// replicas.
-    #[doc(hidden)]
     pub fn check(&self, image: &Image, partitions: Range<u32>, factor: u32) -> Result<(), Error> {
         image
             .require_level(MANUAL_ASSIGNMENT_LEVEL, "a manual replica assignment")

@@ -59,7 +59,6 @@ plain_messages!(GetBlockers, Vec<Blocker>);
 impl Cluster {
     /// Returns the blockers that are at least `age_min_ms` old, ordered by partition. Queries every
     /// broker.
-    #[doc(hidden)]
     #[boxed]
     pub async fn blockers(&self, age_min_ms: u64) -> Vec<Blocker> {
         let image = self.image();

@@ -58,13 +58,11 @@ plain_messages!(GetCertificates, Option<TlsReport>, CheckTlsFiles, TlsFileProble
 
 impl Cluster {
     /// Sets the TLS files that this node reports on and reloads.
-    #[doc(hidden)]
     pub fn set_tls(&self, tls: Arc<Tls>) {
         self.tls.get_or_init(|| tls);
     }
 
     /// Returns the certificates that the live brokers use, ordered by broker.
-    #[doc(hidden)]
     #[boxed]
     pub async fn certificates(&self) -> Vec<BrokerCertificates> {
         let Some(tls) = self.tls.get() else { return Vec::new() };
@@ -76,7 +74,6 @@ impl Cluster {
 
     /// Reloads this node's TLS files, unless they would disconnect it from another broker. Returns
     /// whether they changed.
-    #[doc(hidden)]
     #[boxed]
     pub async fn reload_certificates(&self) -> io::Result<bool> {
         let Some((tls, pending, peers)) = self.read_tls_files().await else { return Ok(false) };

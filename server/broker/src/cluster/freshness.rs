@@ -48,7 +48,6 @@ impl Cluster {
     /// Verifies an unknown-topic or unknown-partition error against the controller's metadata.
     /// `seen` is the metadata at the start of the request. Returns a retriable error if stale
     /// metadata may have caused the error.
-    #[doc(hidden)]
     #[boxed]
     pub async fn confirm_missing(&self, name: &TopicName, seen: &Image) -> Result<(), Error> {
         let not_ready = |reason: &str| {

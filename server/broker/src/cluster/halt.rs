@@ -113,7 +113,6 @@ impl Serve<GetForks> for Cluster {
 
 impl Cluster {
     /// Returns whether this node must stop at once, without serving or draining.
-    #[doc(hidden)]
     pub fn is_halted(&self) -> bool {
         self.membership.halt.get().is_some()
     }

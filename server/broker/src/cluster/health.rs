@@ -21,7 +21,6 @@ const BLOCKED_NAMED_MAX: usize = 8;
 impl Cluster {
     /// Returns the health of the cluster, with a warning about transactions that are at least
     /// `blocking_age_ms` old. Queries every broker.
-    #[doc(hidden)]
     #[boxed]
     pub async fn health_report(&self, blocking_age_ms: u64) -> HealthReport {
         let (mut health, blockers, certificates) =
@@ -35,7 +34,6 @@ impl Cluster {
     }
 
     /// Returns the health of the brokers and their replicas.
-    #[doc(hidden)]
     #[boxed]
     pub async fn replication_health(&self) -> HealthReport {
         // This is read first, so that it also holds for the image.

@@ -16,7 +16,6 @@ const ALIAS_MARK: &str = " (alias)";
 
 impl Cluster {
     /// Returns the address of `broker` for the clients of this node's listener `name`.
-    #[doc(hidden)]
     pub fn kafka_address<'a>(
         &self,
         image: &'a Image,
@@ -30,7 +29,6 @@ impl Cluster {
     }
 
     /// Returns the advertised addresses of this node's listeners, without aliases.
-    #[doc(hidden)]
     pub fn kafka_listeners(&self) -> &Listeners {
         &self.startup.listeners
     }

@@ -158,7 +158,6 @@ impl Cluster {
 
     /// Returns whether `broker` has closed its connection within `period`, as it does when it
     /// exits.
-    #[doc(hidden)]
     pub fn has_disconnected_within(&self, broker: NodeId, period: Duration) -> bool {
         self.router.node().last_close(broker).is_some_and(|closed| closed.elapsed() < period)
     }

@@ -58,7 +58,6 @@ impl Serve<GetSharedSettings> for Cluster {
 
 impl Cluster {
     /// Returns a warning for each setting that differs between the live brokers. Queries them all.
-    #[doc(hidden)]
     #[boxed]
     pub async fn setting_warnings(&self, shows_values: bool) -> Vec<String> {
         let mut peers: Vec<NodeId> = self.image().brokers().map(|broker| broker.id).collect();

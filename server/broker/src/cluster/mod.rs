@@ -309,7 +309,6 @@ impl Cluster {
     }
 
     /// Returns whether a peer is unreachable because it does not accept this node's cluster secret.
-    #[doc(hidden)]
     pub fn is_secret_refused(&self) -> bool {
         self.unreachable_peers().iter().any(|(node, _)| self.router.node().refuses_secret(*node))
     }
@@ -383,7 +382,6 @@ impl Cluster {
     }
 
     /// Returns whether all nodes accept topic ids in requests, so that responses may have them.
-    #[doc(hidden)]
     pub fn has_topic_ids(&self) -> bool {
         self.image().has_level(protocol::levels::TOPIC_IDS_LEVEL)
     }
@@ -627,7 +625,6 @@ impl Cluster {
     }
 
     /// Fails if this node has not caught up with the metadata since it started.
-    #[doc(hidden)]
     pub fn check_caught_up(&self) -> Result<(), Error> {
         if *self.membership.caught_up.borrow() {
             return Ok(());

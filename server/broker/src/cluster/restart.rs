@@ -117,7 +117,6 @@ impl Cluster {
 
     /// Marks this node as shutting down, and waits for at most `limit` until every group has a
     /// quorum without it.
-    #[doc(hidden)]
     #[boxed]
     pub async fn await_safe_stop(&self, limit: Duration) {
         // This comes first, so that two nodes that stop together do not count on each other.

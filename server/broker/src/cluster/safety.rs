@@ -61,7 +61,6 @@ struct BrokerReports<'a> {
 impl Cluster {
     /// Reports the groups that would lose their majority if `broker` stopped now. Also returns a
     /// summary of them, followed by the causes. Queries every broker.
-    #[doc(hidden)]
     #[boxed]
     pub async fn safe_to_stop(&self, broker: NodeId) -> Result<(StopView, Vec<String>), Error> {
         let current = self.current_image(Instant::now() + METADATA_TIMEOUT).await;

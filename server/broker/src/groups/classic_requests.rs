@@ -292,7 +292,6 @@ impl ConsumerGroups {
     }
 
     /// Returns the subscription of a member of a native group, according to the local replica.
-    #[doc(hidden)]
     pub fn local_subscription(&self, name: &GroupName, id: &str) -> Option<Subscription> {
         let group_id = self.router.image().coordinator_of(name.as_str())?.1.group;
         let group = self.coordinator(group_id).ok()?.members(name).ok()?;

@@ -231,7 +231,6 @@ fn lag_view(
 
 impl ConsumerGroups {
     /// Returns the record of where members without a commit have started.
-    #[doc(hidden)]
     pub fn read_starts(&self) -> &ReadStarts {
         &self.read_starts
     }

@@ -253,7 +253,6 @@ impl ConsumerGroups {
 
     /// Commits as [`Self::commit_received`] does. If the member names the last delivery that it has
     /// received, a later one is not committed.
-    #[doc(hidden)]
     #[boxed]
     pub async fn commit_delivery(
         &self,
@@ -340,7 +339,6 @@ impl ConsumerGroups {
 
     /// Lists the members of a group, each with the address from which it joined, if that was
     /// recorded.
-    #[doc(hidden)]
     #[boxed]
     pub async fn members_with_hosts(
         &self,

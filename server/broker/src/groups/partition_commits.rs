@@ -42,7 +42,6 @@ impl Call for GetPartitionCommits {
 impl ConsumerGroups {
     /// Returns the groups that have committed in a partition or are assigned to it, with one entry
     /// per coordinator. That of an unavailable coordinator is `None`.
-    #[doc(hidden)]
     #[boxed]
     pub async fn partition_commits(
         &self,

@@ -101,7 +101,6 @@ impl ConsumerGroups {
 
     /// Polls as [`Self::poll`] does. `prepare` does the work on the records that may wait, such as
     /// looking up schemas, and `render` receives its result.
-    #[doc(hidden)]
     pub async fn poll_prepared<P, F: Future<Output = Result<P, Error>>, T>(
         &self,
         poll: Poll,

@@ -50,7 +50,6 @@ impl Serve<GetResets> for ConsumerGroups {
 
 impl ConsumerGroups {
     /// Returns the resets of `partitions` that were acknowledged after the one marked `seen`.
-    #[doc(hidden)]
     #[boxed]
     pub async fn resets_since(
         &self,

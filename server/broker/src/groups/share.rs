@@ -13,7 +13,6 @@ use tokio::time::Instant;
 impl ConsumerGroups {
     /// Runs `work` with the share groups and the session time of the coordinator of `name`, which
     /// this node must lead.
-    #[doc(hidden)]
     pub async fn with_share_groups<T>(
         &self,
         name: &GroupName,
@@ -29,7 +28,6 @@ impl ConsumerGroups {
 
     /// Returns the queues that this node coordinates, each with whether it has members. Until the
     /// coordinators exist, every node returns all queues.
-    #[doc(hidden)]
     pub fn coordinated_queues(&self) -> Vec<(GroupName, bool)> {
         let image = self.router.image();
         let row = |queue: &Arc<Queue>| {

@@ -6,7 +6,6 @@ use std::ops::Range;
 
 /// The result of a discard.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct AcceptedLoss {
     /// The offsets that readers skip from now on, in order.
     pub offsets: Vec<Range<u64>>,

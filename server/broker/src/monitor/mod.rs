@@ -149,7 +149,6 @@ impl Monitor {
 
     /// Creates the stage recorder for a request that began at `started_at`. `traceparent` is the
     /// client's header, if any.
-    #[doc(hidden)]
     pub fn stages(&self, started_at: std::time::Instant, traceparent: Option<&str>) -> Stages {
         Stages::of_trace(started_at, self.traces.begin(traceparent))
     }
@@ -161,7 +160,6 @@ impl Monitor {
 
     /// Records that a request completed or that its client disconnected. A slow request is logged
     /// and reported as an event, and the spans of a traced request are exported.
-    #[doc(hidden)]
     pub fn record_request(&self, stages: &Stages, describe: impl Fn() -> RequestView) {
         self.traces.end(stages, &describe);
         let outage = || self.cluster.describe_unresponsive(&self.router.image());
@@ -188,7 +186,6 @@ impl Monitor {
 
     /// Returns a cluster health report that is at most ten seconds old, if this node is the
     /// controller or knows of none.
-    #[doc(hidden)]
     pub fn health_report(&self) -> Option<HealthReport> {
         self.health.lock().clone()
     }
@@ -200,7 +197,6 @@ impl Monitor {
 
     /// Returns, for the same groups, the offsets that are retained in the assigned partitions
     /// without a commit, as `lag_records`.
-    #[doc(hidden)]
     pub fn uncommitted(&self) -> Arc<Vec<GroupLagView>> {
         self.lags.uncommitted()
     }
@@ -258,13 +254,11 @@ impl Monitor {
 
     /// Returns, by node, the recent samples that [`Self::activity`] has collected and that
     /// `reports` lack.
-    #[doc(hidden)]
     pub fn earlier_samples(&self, reports: &[NodeActivity]) -> Vec<(u64, Vec<ActivitySample>)> {
         self.peer_samples.missing_from(reports)
     }
 
     /// Returns the brokers whose disk is in `state`, which must be low or full.
-    #[doc(hidden)]
     pub fn brokers_with_disk(&self, state: DiskState) -> Vec<u64> {
         let image = self.router.image();
         let is_in_state =

@@ -15,7 +15,6 @@ use tokio::time::Instant;
 
 impl Monitor {
     /// Returns the latest `limit` events after `position`, and the gaps among them.
-    #[doc(hidden)]
     #[boxed]
     pub async fn timeline(&self, position: EventPosition, limit: usize) -> Timeline {
         let limit = limit.min(EVENTS_MAX);
@@ -24,13 +23,11 @@ impl Monitor {
     }
 
     /// Returns the position before all future events.
-    #[doc(hidden)]
     pub fn current_position(&self) -> EventPosition {
         EventPosition::since(self.cluster.event_time_ms())
     }
 
     /// Resolves a position or an event's id, `NODE:NUMBER`. An unknown id is a gap.
-    #[doc(hidden)]
     #[boxed]
     pub async fn position_after(&self, id: &str) -> Result<EventPosition, EventGap> {
         if let Some(position) = EventPosition::parse(id) {

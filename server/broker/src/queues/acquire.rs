@@ -148,7 +148,6 @@ struct Acquisition<'a> {
 impl Queues {
     /// Counts a receiver against this node's limit on concurrent fetches, until the permit is
     /// dropped.
-    #[doc(hidden)]
     pub fn admit_receiver(&self) -> Result<OwnedSemaphorePermit, Error> {
         self.replicas.admission().fetch()
     }

@@ -54,7 +54,6 @@ impl Queues {
     }
 
     /// Restarts a queue in some partitions. Also returns the scheduled jobs that this skips.
-    #[doc(hidden)]
     #[boxed]
     pub async fn reset(
         &self,
@@ -74,7 +73,6 @@ impl Queues {
     }
 
     /// Creates a queue, and fails if a different one has its name.
-    #[doc(hidden)]
     #[boxed]
     pub async fn create(
         &self,
@@ -98,7 +96,6 @@ impl Queues {
 
     /// Changes a queue for a Kafka client. The cluster's defaults for share groups apply to a queue
     /// that this creates, and to the settings that it resets.
-    #[doc(hidden)]
     #[boxed]
     pub async fn edit_share_group(
         &self,

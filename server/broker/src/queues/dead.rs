@@ -18,7 +18,6 @@ const LISTS_IN_FLIGHT_MAX: usize = 16;
 impl Queues {
     /// Returns up to `max` dead records from a position on, ordered by topic, partition and offset,
     /// and the record after them.
-    #[doc(hidden)]
     #[boxed]
     pub async fn list_dead(
         &self,

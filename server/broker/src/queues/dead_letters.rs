@@ -165,7 +165,6 @@ impl Queues {
 
     /// Returns the number of dead letters that this node has written without their records,
     /// although the queue copies them.
-    #[doc(hidden)]
     pub fn incomplete_letters(&self) -> u64 {
         self.incomplete_letters.load(Ordering::Relaxed)
     }

@@ -31,7 +31,6 @@ const SCHEDULE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Queues {
     /// Lists all queues with their totals and timing, sorted by name.
-    #[doc(hidden)]
     #[boxed]
     pub async fn list_with_timing(&self) -> Result<Vec<(QueueSummary, QueueTiming)>, Error> {
         self.cluster.check_caught_up()?;
@@ -53,7 +52,6 @@ impl Queues {
         self.describe_with_details(queue).await.0
     }
 
-    #[doc(hidden)]
     #[boxed]
     pub async fn describe_with_details(&self, queue: &Queue) -> (QueueView, Vec<PartitionDetails>) {
         let image = self.router.image();
@@ -71,7 +69,6 @@ impl Queues {
     }
 
     /// Returns the state of a queue in the partitions that this node leads.
-    #[doc(hidden)]
     pub fn local_details(&self, queue: &Queue) -> Vec<PartitionDetails> {
         self.local_leaders(queue).iter().map(|leader| self.details(leader)).collect()
     }
@@ -79,7 +76,6 @@ impl Queues {
     /// Counts the backlogs in the partitions that this node leads, and reads the times of their
     /// first ready records. Until then, [`Self::local_details`] takes each new offset for a
     /// record.
-    #[doc(hidden)]
     #[boxed]
     pub async fn count_backlogs(&self) {
         let image = self.router.image();

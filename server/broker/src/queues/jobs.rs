@@ -25,7 +25,6 @@ use tokio::time::Instant;
 const TRANSACTION_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The scheduled jobs that a request refers to.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct JobFilter {
     /// Only the jobs of this topic.
@@ -39,7 +38,6 @@ pub struct JobFilter {
 impl Queues {
     /// Returns up to `max` waiting jobs, ordered by delivery time, topic, partition and offset, and
     /// the job after them.
-    #[doc(hidden)]
     #[boxed]
     pub async fn list_jobs(
         &self,
@@ -82,7 +80,6 @@ impl Queues {
     }
 
     /// Marks all waiting jobs that pass a filter.
-    #[doc(hidden)]
     #[boxed]
     pub async fn mark_matching(
         &self,
@@ -107,7 +104,6 @@ impl Queues {
     }
 
     /// Marks the jobs at some offsets, and returns a result for each, in the same order.
-    #[doc(hidden)]
     #[boxed]
     pub async fn mark_jobs(
         &self,

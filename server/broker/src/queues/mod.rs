@@ -195,7 +195,6 @@ impl Queues {
 
     /// Checks that the cluster's feature level allows `feature`, which came after the queues
     /// themselves.
-    #[doc(hidden)]
     pub fn require_extensions(&self, feature: &str) -> Result<(), Error> {
         let result = self.router.image().require_level(QUEUE_EXTENSIONS_LEVEL, feature);
         result.map_err(|message| Error::new(ErrorKind::PolicyViolation, message))

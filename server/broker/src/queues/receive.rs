@@ -193,7 +193,6 @@ impl Queues {
     }
 
     /// Waits until the queue with the name of `queue` reads other topics, or no longer exists.
-    #[doc(hidden)]
     #[boxed]
     pub async fn topics_changed(&self, queue: &Queue) {
         let is_unchanged = |current: &Arc<Queue>| {

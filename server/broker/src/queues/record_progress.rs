@@ -36,7 +36,6 @@ impl Call for GetRecordProgress {
 
 impl Queues {
     /// Returns the progress of `queues` with a record. It omits those that were changed meanwhile.
-    #[doc(hidden)]
     #[boxed]
     pub async fn record_progress(
         &self,

@@ -35,7 +35,6 @@ const WARNING_PERCENT: u64 = 80;
 impl Queues {
     /// Fails unless a change of a topic's settings is known to remove no jobs. It guards the
     /// requests whose responses cannot report a loss.
-    #[doc(hidden)]
     #[boxed]
     pub async fn check_settings_keep_jobs(
         &self,
@@ -47,7 +46,6 @@ impl Queues {
     }
 
     /// Like [`Queues::check_settings_keep_jobs`], for an edit of a queue.
-    #[doc(hidden)]
     #[boxed]
     pub async fn check_edit_keeps_jobs(&self, name: &str, edit: &QueueEdit) -> Result<(), Error> {
         let count = Box::pin(self.at_risk_from_edit(name, edit)).await?;
@@ -60,7 +58,6 @@ impl Queues {
 
     /// Counts the jobs in the topics that an edit removes from a queue, and before the offsets to
     /// which it resets the queue.
-    #[doc(hidden)]
     #[boxed]
     pub async fn at_risk_from_edit(
         &self,
@@ -86,7 +83,6 @@ impl Queues {
 
     /// Counts the jobs that a topic would lose after a change of its settings. A change that keeps
     /// every record for at least as long counts none, so it is possible during any failure.
-    #[doc(hidden)]
     #[boxed]
     pub async fn at_risk_from_settings(
         &self,
@@ -118,7 +114,6 @@ impl Queues {
     }
 
     /// Counts the jobs below some offsets, in one queue or in all.
-    #[doc(hidden)]
     #[boxed]
     pub async fn at_risk_below(
         &self,
@@ -130,7 +125,6 @@ impl Queues {
     }
 
     /// Counts all jobs in some topics, in one queue or in all.
-    #[doc(hidden)]
     pub async fn at_risk_in_topics<'a>(
         &self,
         topics: impl IntoIterator<Item = &'a TopicName>,
@@ -146,7 +140,6 @@ impl Queues {
     }
 
     /// Returns the next delivery time of each queue that has one, by the name of the queue.
-    #[doc(hidden)]
     #[boxed]
     pub async fn next_due_times(&self, queue: Option<&str>) -> BTreeMap<String, i64> {
         let call = GetSchedules { queue: queue.map(str::to_owned), counts_risks: false };
@@ -161,7 +154,6 @@ impl Queues {
 
     /// Returns a warning for each queue and topic in which retention is about to remove jobs, or
     /// compaction can.
-    #[doc(hidden)]
     #[boxed]
     pub async fn schedule_warnings(&self) -> Vec<String> {
         let mut totals: BTreeMap<(String, String), u64> = BTreeMap::new();

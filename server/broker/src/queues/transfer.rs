@@ -12,7 +12,6 @@ use tokio::time::Instant;
 
 impl Queues {
     /// Returns the encoded progress of a queue in a partition.
-    #[doc(hidden)]
     #[boxed]
     pub async fn export_progress(
         &self,
@@ -27,7 +26,6 @@ impl Queues {
     }
 
     /// Replaces the progress of a queue in a partition with one that `source` has exported.
-    #[doc(hidden)]
     #[boxed]
     pub async fn import_progress(
         &self,

@@ -185,19 +185,16 @@ impl<'a> Append<'a> {
     }
 
     /// Returns the topic that the records go to.
-    #[doc(hidden)]
     pub fn topic_name(&self) -> &TopicName {
         &self.name
     }
 
     /// Returns the id of that topic.
-    #[doc(hidden)]
     pub fn topic_id(&self) -> Uuid {
         self.topic.id
     }
 
     /// Returns the identity of a request with an idempotency key, if the feature level allows one.
-    #[doc(hidden)]
     pub fn identify(&self, user: &str, fingerprint: impl FnOnce() -> i32) -> Option<KeyedRequest> {
         let Idempotence::Key(key) = &self.idempotence else { return None };
         let image = self.replicas.router.image();
@@ -206,7 +203,6 @@ impl<'a> Append<'a> {
     }
 
     /// Returns an empty append to the same topic, which is one attempt of `request`.
-    #[doc(hidden)]
     #[must_use]
     pub fn attempt_of(&self, request: KeyedRequest) -> Self {
         Self {
@@ -237,13 +233,11 @@ impl<'a> Append<'a> {
     }
 
     /// Returns the number of results that the append will have.
-    #[doc(hidden)]
     pub fn result_count(&self) -> usize {
         self.locations.len()
     }
 
     /// Discards the records that were added.
-    #[doc(hidden)]
     pub fn clear(&mut self) {
         self.partitions.clear();
         self.locations.clear();

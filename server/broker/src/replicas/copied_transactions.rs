@@ -98,7 +98,6 @@ impl Message for CopyTransactions {
 
 impl Replicas {
     /// Reads committed batches with their commit markers, without waiting for any.
-    #[doc(hidden)]
     #[boxed]
     pub async fn read_with_markers(&self, fetch: Fetch) -> Result<PartitionRead, Error> {
         self.require_copied_transactions()?;
@@ -115,7 +114,6 @@ impl Replicas {
 
     /// Appends batches and commit markers of another log at their original offsets, for the session
     /// that claimed the topic.
-    #[doc(hidden)]
     #[boxed]
     pub async fn copy_transactions(
         &self,
@@ -131,7 +129,6 @@ impl Replicas {
     }
 
     /// Ends the unfinished transactions of a copy, for the session that claimed the topic.
-    #[doc(hidden)]
     #[boxed]
     pub async fn end_copied(
         &self,
@@ -148,7 +145,6 @@ impl Replicas {
 
     /// Aborts the unfinished transactions of topics that were just promoted. The sweep covers the
     /// partitions that fail.
-    #[doc(hidden)]
     #[boxed]
     pub async fn abort_promoted(&self, topics: &[TopicName], deadline: Instant) {
         let held = self.held_back(Some(topics)).await;

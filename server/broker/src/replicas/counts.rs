@@ -65,7 +65,6 @@ plain_messages!(CountRecords, Counted, SkipRecords, Skipped);
 impl Replicas {
     /// Returns the number of records that a committed read from `start` would return, according to
     /// the leader.
-    #[doc(hidden)]
     #[boxed]
     pub async fn count_from(&self, at: &TopicPartition, start: u64) -> Result<Counted, Error> {
         if !self.router.image().has_level(COUNTS_LEVEL) {
@@ -125,7 +124,6 @@ impl Replicas {
 
     /// Returns the offset of the first of a partition's last `count` records, or its log start if
     /// it has fewer.
-    #[doc(hidden)]
     #[boxed]
     pub async fn offset_of_last(
         &self,

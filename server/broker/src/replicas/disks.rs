@@ -224,7 +224,6 @@ impl Replicas {
     }
 
     /// Returns a warning for each low or full disk, which names the visible topics that fill it.
-    #[doc(hidden)]
     pub fn disk_warnings(&self, is_visible: impl Fn(&str) -> bool) -> Vec<String> {
         let image = self.router.image();
         let name_of = |id| Some(image.topic_of(id)?.0.to_string()).filter(|name| is_visible(name));
@@ -232,7 +231,6 @@ impl Replicas {
     }
 
     /// Returns the number of runaway topics on this node's disk.
-    #[doc(hidden)]
     pub fn runaway_count(&self) -> usize {
         self.disk_topics(self.router.id()).map_or(0, |topics| topics.runaways.len())
     }

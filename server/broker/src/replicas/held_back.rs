@@ -41,7 +41,6 @@ impl Replicas {
     /// Returns the partitions of `topics`, or of all topics, whose last stable offset is below
     /// their high watermark. It omits those whose leader does not respond. The size of the result
     /// is bounded by the number of partitions.
-    #[doc(hidden)]
     #[boxed]
     pub async fn held_back(&self, topics: Option<&[TopicName]>) -> Vec<HeldPartition> {
         let image = self.router.image();

@@ -55,7 +55,6 @@ plain_messages!(GetHistory, PartitionHistory, GetTransactionHistory, HistoryWith
 impl Replicas {
     /// Returns the history of a partition with its transactions. The cluster must be at feature
     /// level 4.
-    #[doc(hidden)]
     #[boxed]
     pub async fn transaction_history(
         &self,

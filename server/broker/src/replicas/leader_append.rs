@@ -42,7 +42,6 @@ pub struct LocalAppendResult {
 }
 
 /// An append between its two halves.
-#[doc(hidden)]
 pub struct StartedAppend {
     started: Started,
     topic: Uuid,

@@ -88,7 +88,6 @@ impl Replicas {
 
     /// Starts to append records to a partition that this node leads. The caller starts its next
     /// batch only after this has returned.
-    #[doc(hidden)]
     pub fn start_local<'a>(
         &'a self,
         partition: &'a LocalPartition,
@@ -98,7 +97,6 @@ impl Replicas {
     }
 
     /// Returns the result of a started append. Its outcome is unknown if it is still in flight.
-    #[doc(hidden)]
     pub fn finish_local(
         &self,
         partition: &LocalPartition,
@@ -144,7 +142,6 @@ impl Replicas {
 
     /// Returns a future that completes once the offsets or the leader of a partition may differ
     /// from those in `read`. Returns `None` if they already do, or if this node is not the leader.
-    #[doc(hidden)]
     pub fn watch_ends(
         &self,
         partition: &LocalPartition,
@@ -156,7 +153,6 @@ impl Replicas {
 
     /// Returns whether every group that this node leads has recently had a quorum. The loss of a
     /// quorum completes no future of [`Replicas::watch_ends`].
-    #[doc(hidden)]
     pub fn all_leaders_have_quorum(&self) -> bool {
         let mut last = self.quorum_check.lock();
         last.take_if(|(at, _)| at.elapsed() >= QUORUM_CHECK_INTERVAL);

@@ -61,7 +61,6 @@ impl Replicas {
     ///
     /// Also returns the memory of the batches. Returns `None` if `interrupt` completes while the
     /// read waits for records.
-    #[doc(hidden)]
     pub async fn read_local_until(
         &self,
         source: ReadSource,

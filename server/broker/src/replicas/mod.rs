@@ -239,7 +239,6 @@ impl Replicas {
     }
 
     /// Reads one partition as [`Replicas::read`] does, from a replica that `source` allows.
-    #[doc(hidden)]
     pub async fn read_from(
         &self,
         source: ReadSource,
@@ -251,7 +250,6 @@ impl Replicas {
     }
 
     /// Returns the offset at which a read would start and the ends of the log, but no batches.
-    #[doc(hidden)]
     #[boxed]
     pub async fn locate(
         &self,
@@ -314,13 +312,11 @@ impl Replicas {
     }
 
     /// Counts the fetched records below offset `next` as sent to a client.
-    #[doc(hidden)]
     pub fn record_sent(&self, topic: &TopicName, fetched: &Fetched, next: u64) {
         self.record_sent_batches(topic, &fetched.batches, fetched.from..next);
     }
 
     /// Counts the records of `batches` within `offsets` as sent to a client.
-    #[doc(hidden)]
     pub fn record_sent_batches(
         &self,
         topic: &TopicName,
@@ -333,7 +329,6 @@ impl Replicas {
     }
 
     /// Returns the memory budgets of this node.
-    #[doc(hidden)]
     pub fn node_memory(&self) -> &NodeMemory {
         &self.memory
     }

@@ -20,7 +20,6 @@ use tokio::time::Instant;
 impl Replicas {
     /// Returns the replicas from which this node serves a reader in `rack`. A node in another rack
     /// uses the leader, because the records cross racks anyway.
-    #[doc(hidden)]
     pub fn read_source(&self, rack: Option<&str>) -> ReadSource {
         let is_local = rack.is_some_and(|rack| {
             let image = self.router.image();
@@ -31,7 +30,6 @@ impl Replicas {
 
     /// Returns the broker in `rack` to which an HTTP client should send its reads of a partition,
     /// if there is one.
-    #[doc(hidden)]
     pub fn replica_in_rack(
         &self,
         topic: &TopicName,
@@ -45,7 +43,6 @@ impl Replicas {
 
     /// Returns the follower to which this leader redirects a reader in `rack`, with the leader's
     /// offsets. Returns `None` if this node handles the read itself.
-    #[doc(hidden)]
     pub fn redirect_to_follower(
         &self,
         read: &LocalRead,
@@ -66,7 +63,6 @@ impl Replicas {
     }
 
     /// Returns the bytes of the batches that this node has served as a follower.
-    #[doc(hidden)]
     pub fn follower_fetched_bytes(&self) -> u64 {
         self.traffic.follower_bytes()
     }

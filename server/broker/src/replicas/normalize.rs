@@ -212,7 +212,6 @@ impl Replicas {
     ///
     /// The result is empty if the error is not about individual records. The batch is decoded a
     /// second time here, so that accepted batches incur no extra cost.
-    #[doc(hidden)]
     pub async fn invalid_records(
         &self,
         group: GroupId,

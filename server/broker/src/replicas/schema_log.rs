@@ -180,7 +180,6 @@ impl Replicas {
 
     /// Makes every node replay the registry again, if `group` is its log. A catalog that kept
     /// discarded schemas would hand out their ids, and acknowledge their import without a record.
-    #[doc(hidden)]
     pub(crate) async fn reload_schemas(
         &self,
         group: GroupId,

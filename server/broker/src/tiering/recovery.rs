@@ -17,7 +17,6 @@ const CONCURRENT_PARTITIONS_MAX: usize = 16;
 
 /// A tiered partition of which the location may have records that no surviving replica has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct StoredPartition {
     /// The name of the partition, such as `orders-3`.
     pub name: String,

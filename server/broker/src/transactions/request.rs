@@ -121,7 +121,6 @@ impl Transactions {
 
     /// Returns the receipt of an earlier attempt of a request that is no longer valid. If there is
     /// none, no attempt that has begun will commit.
-    #[doc(hidden)]
     pub fn find_receipt(
         self: &Arc<Self>,
         key: RequestKey,

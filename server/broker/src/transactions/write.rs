@@ -45,7 +45,6 @@ impl Transactions {
 
     /// Starts to append a batch of a prepared write to a partition that this node leads. The caller
     /// starts its next batch only after this has returned.
-    #[doc(hidden)]
     #[boxed]
     pub async fn start_local(
         &self,

@@ -90,13 +90,11 @@ impl Pass {
     }
 
     /// Sets how the pass recognizes aborted batches. By default it assumes that the log has none.
-    #[doc(hidden)]
     pub fn with_aborts(self, aborts: AbortLookup) -> Self {
         Self { aborts, ..self }
     }
 
     /// Changes the limit on the keys of this round and the later ones.
-    #[doc(hidden)]
     pub fn set_keys_max(&mut self, keys_max: usize) {
         self.keys_max = keys_max;
         if let Phase::Gather { keys, .. } = &mut self.phase {
@@ -105,7 +103,6 @@ impl Pass {
     }
 
     /// Returns the end of the last complete round, from which another pass can continue.
-    #[doc(hidden)]
     pub fn clean(&self) -> Offset {
         self.clean
     }
@@ -131,7 +128,6 @@ impl Pass {
 
     /// Returns the size of the batches below the goal that still have records, once the pass is
     /// complete.
-    #[doc(hidden)]
     pub fn live_bytes(&self) -> u64 {
         self.live_bytes
     }

@@ -36,7 +36,6 @@ impl SettingsFile {
     }
 
     /// Returns the names of the settings in the file.
-    #[doc(hidden)]
     pub fn names(&self) -> Vec<String> {
         self.0.keys().cloned().collect()
     }

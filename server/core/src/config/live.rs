@@ -75,7 +75,6 @@ struct Layers {
 
 impl LiveConfig {
     /// Creates the configuration of a node that has not loaded any cluster-wide settings yet.
-    #[doc(hidden)]
     pub fn new(local: Config) -> Self {
         let effective = watch::Sender::new(Arc::new(local.clone()));
         let sources = Mutex::new((local, ClusterSettings::new()));
@@ -83,13 +82,11 @@ impl LiveConfig {
     }
 
     /// Returns the effective configuration, in which cluster-wide values override local ones.
-    #[doc(hidden)]
     pub fn current(&self) -> Arc<Config> {
         Arc::clone(&self.0.effective.borrow())
     }
 
     /// Returns a receiver for the effective configuration and its updates.
-    #[doc(hidden)]
     pub fn subscribe(&self) -> watch::Receiver<Arc<Config>> {
         self.0.effective.subscribe()
     }
@@ -100,7 +97,6 @@ impl LiveConfig {
     }
 
     /// Updates the node's local values of the dynamic settings from `next`.
-    #[doc(hidden)]
     pub fn reload(&self, next: &Config) {
         self.change(|local, _| LIVE.iter().for_each(|name| take(local, name, next)));
     }

@@ -235,7 +235,6 @@ impl Deliveries {
 
     /// Records that the member has itself committed `offset`, which proves that it has the records
     /// before it.
-    #[doc(hidden)]
     pub fn confirm(&mut self, tp: &TopicPartition, offset: u64) {
         if let Some(start) = self.unconfirmed.get_mut(tp)
             && let Some(position) = self.positions.get(tp)
@@ -273,7 +272,6 @@ impl Deliveries {
     }
 
     /// Returns whether the member's last poll has read another topic of this name.
-    #[doc(hidden)]
     pub fn has_read_other_topic(&self, name: &TopicName, id: Uuid) -> bool {
         self.topics.get(name).is_some_and(|known| *known != id)
     }

@@ -182,7 +182,6 @@ impl Groups {
     ///
     /// The leader calls this before it proposes. The state of a classic group has no bound of its
     /// own, and one that exceeds the codec's limit must never enter the log.
-    #[doc(hidden)]
     pub fn check_proposal(&self, capacity: Capacity, command: &Command) -> Result<(), Error> {
         if let Command::StoreClassic { group, classic } = command {
             self.check_classic(capacity, group, classic, 0)
@@ -204,7 +203,6 @@ impl Groups {
     }
 
     /// Returns the number of groups that are not [vacant](Self::vacant), and so cannot be evicted.
-    #[doc(hidden)]
     pub fn occupied_count(&self) -> usize {
         let is_occupied = |(name, entry): &(&GroupName, &Entry)| {
             !entry.offsets.is_empty() || self.idle_since_ms(name).is_none()
@@ -213,7 +211,6 @@ impl Groups {
     }
 
     /// Returns the number of committed and pending offsets.
-    #[doc(hidden)]
     pub fn offset_count(&self) -> usize {
         self.offsets + self.pending.size().0
     }
@@ -337,7 +334,6 @@ impl Groups {
     }
 
     /// Checks that a Kafka consumer is still the member that it was when it sent `commits`.
-    #[doc(hidden)]
     pub fn check_kafka_member(
         &self,
         name: &GroupName,

@@ -42,7 +42,6 @@ pub struct Leadership {
     orphan_free_revision: Option<u64>,
     retention: Retention,
     retention_policy: RetentionPolicy,
-    #[doc(hidden)]
     pub share_groups: ShareGroups,
 }
 

@@ -148,7 +148,6 @@ impl Member {
 
     /// Returns whether the member has replaced a static member with the same id, whose process may
     /// still be running.
-    #[doc(hidden)]
     pub fn has_taken_over_id(&self) -> bool {
         self.fenced.as_ref().is_some_and(|(id, _)| *id == self.spec.id)
     }

@@ -24,7 +24,6 @@ const REQUEST_BYTES_MAX: usize = 256 * MIB;
 
 /// The memory that a node may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemoryLimit {
     pub bytes: usize,
     /// `setting`, `cgroup`, `machine` or `assumed`.
@@ -74,7 +73,6 @@ impl fmt::Display for MemoryLimit {
 
 /// The limits that follow from a node's memory and its settings. Sizes are in bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemoryBudgets {
     pub limit: MemoryLimit,
     /// All requests of clients.

@@ -279,20 +279,17 @@ impl Image {
     }
 
     /// Returns what is recorded about the tier location.
-    #[doc(hidden)]
     pub fn tier_location(&self) -> &TierLocation {
         &self.tier_location
     }
 
     /// Returns how many of a topic's first partitions keep its idempotency keys: those that it had
     /// when it was created, or when feature level 7 was finalized.
-    #[doc(hidden)]
     pub fn key_homes(&self, topic: &Topic) -> u32 {
         self.key_homes.get(&topic.id).copied().unwrap_or_else(|| topic.partition_count())
     }
 
     /// Returns whether a topic `_schemas` was ever deleted. Records may still carry its ids.
-    #[doc(hidden)]
     pub fn has_deleted_registry(&self) -> bool {
         self.has_deleted_registry
     }
@@ -425,7 +422,6 @@ impl Image {
     }
 
     /// Returns the number of current and joining replicas on `node`, including coordinators.
-    #[doc(hidden)]
     pub fn replica_count(&self, node: NodeId) -> usize {
         let load = self.totals.load_of(node);
         load.replicas + load.joining
@@ -446,7 +442,6 @@ impl Image {
     }
 
     /// Applies an entry of the metadata log. `check` can reject a command before it is applied.
-    #[doc(hidden)]
     pub fn apply_entry(
         &mut self,
         entry: &[u8],
@@ -821,7 +816,6 @@ pub fn wiped_disk_message(id: NodeId, expected: Uuid, actual: Uuid) -> String {
 
 impl Image {
     /// Creates an image with brokers 1 to `count`, for the tests of this crate and of the broker.
-    #[doc(hidden)]
     pub fn with_brokers(count: u64) -> Self {
         let mut image = Self::default();
         for id in 1..=count {

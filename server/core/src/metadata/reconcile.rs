@@ -66,7 +66,6 @@ impl Plan {
 
     /// Returns the same plan as [`Plan::new`], provided that the plan for `previous` was carried
     /// out in full. It skips the open replicas of unchanged topics.
-    #[doc(hidden)]
     pub fn since(
         previous: &Image,
         image: &Image,

@@ -202,7 +202,6 @@ impl Settings {
     }
 
     /// Checks the rules that involve more than one setting.
-    #[doc(hidden)]
     pub fn check_consistent(&self) -> Result<(), Error> {
         if self.is_registry() && !self.agrees_with(&registry_topic_settings()) {
             let message = format!(
@@ -247,7 +246,6 @@ impl Settings {
 
     /// Returns the extra time that a request between brokers gets to transfer the topic's largest
     /// batch. It is zero with default settings.
-    #[doc(hidden)]
     pub fn transfer_time(&self) -> Duration {
         let seconds = self.batch_bytes_max() / TRANSFER_BYTES_PER_SECOND_MIN;
         Duration::from_secs(u32::try_from(seconds).unwrap_or(u32::MAX).into())
@@ -301,19 +299,16 @@ impl Settings {
     }
 
     /// Returns which parts of a record must name a registered schema.
-    #[doc(hidden)]
     pub fn schema_validation(&self) -> SchemaValidation {
         self.values.schema_validation
     }
 
     /// Returns whether the built-in schema registry owns the topic.
-    #[doc(hidden)]
     pub fn is_registry(&self) -> bool {
         self.values.is_registry
     }
 
     /// Refuses an operation of a client if the built-in schema registry owns the topic.
-    #[doc(hidden)]
     pub fn check_not_registry(&self, operation: &str) -> Result<(), Error> {
         if !self.is_registry() {
             return Ok(());

@@ -28,7 +28,6 @@ const _: () = assert!(
 
 impl Image {
     /// Returns an upper bound on the encoded size of the image.
-    #[doc(hidden)]
     pub fn encoded_bytes_max(&self) -> usize {
         let brokers: usize = self.brokers().map(broker_bytes).sum();
         let versions: usize =

@@ -74,7 +74,6 @@ impl From<NotAppended> for Receipt {
 }
 
 /// How a caller orders its batches.
-#[doc(hidden)]
 #[derive(Clone, Default)]
 pub struct Submitter {
     /// Whether the caller starts a batch only after the previous one has its position. A missing
@@ -99,7 +98,6 @@ impl Submitter {
 }
 
 /// An append that has its position in the order of the log, or needs none.
-#[doc(hidden)]
 pub enum Started {
     Queued(TimedProposal),
     Finished(Receipt),
@@ -145,7 +143,6 @@ impl Partition {
     }
 
     /// Starts [`Partition::append`], and returns once the batch has its position.
-    #[doc(hidden)]
     pub async fn start_append(
         &self,
         append: BatchAppend,
@@ -169,7 +166,6 @@ impl Partition {
     /// A `submitter` that is in order holds back its next batch until the log has this one. A
     /// missing batch cannot arrive in the meantime, so a gap is rejected at once. If
     /// `required_term` is set, the batch is appended in no other term.
-    #[doc(hidden)]
     pub async fn start_sequenced(
         &self,
         append: BatchAppend,
@@ -204,7 +200,6 @@ impl Partition {
     }
 
     /// Reserves an idempotency key, unless a request has it already. The receipt has no offset.
-    #[doc(hidden)]
     pub async fn claim_key(
         &self,
         key: KeyClaim,

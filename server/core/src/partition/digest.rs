@@ -114,7 +114,6 @@ impl Contents {
 impl Partition {
     /// Returns the contents of a non-empty prefix of `offsets`, which must be below this replica's
     /// last stable offset. The replica need not lead.
-    #[doc(hidden)]
     #[boxed]
     pub async fn contents(&self, offsets: Range<u64>, goal: Goal) -> Result<Contents, DigestError> {
         let restores = self.state.transactions.restores();

@@ -54,7 +54,6 @@ pub struct PartitionRead {
 
 impl PartitionRead {
     /// Creates the result of a read that has no batches.
-    #[doc(hidden)]
     pub fn empty(from: u64, ends: StableEnds) -> Self {
         let fetched = PartitionFetchResult { from, batches: Vec::new(), tail: ends.ends };
         Self { fetched, last_stable_offset: ends.last_stable_offset, aborted: Vec::new() }

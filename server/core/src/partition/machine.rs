@@ -94,7 +94,6 @@ pub struct PartitionMachine {
 
 impl PartitionMachine {
     /// Creates a state machine that stores its state in `state`, which must be empty.
-    #[doc(hidden)]
     pub fn sharing(state: Arc<PartitionState>) -> Self {
         Self { state }
     }

@@ -12,7 +12,6 @@ use storage::Log;
 impl Partition {
     /// Returns the timestamp of the record at `offset`, corrected by what the log knows about its
     /// append time. Any replica can read it. It reads the batch only if the header is not enough.
-    #[doc(hidden)]
     #[boxed]
     pub async fn record_time(&self, offset: u64) -> Result<Option<i64>, PartitionReadError> {
         let tier = self.tier().snapshot();

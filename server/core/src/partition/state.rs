@@ -88,19 +88,16 @@ impl CompactionDecisions {
     }
 
     /// Returns the last goal that this replica has reached.
-    #[doc(hidden)]
     pub fn reached(&self) -> Goal {
         self.progress().reached
     }
 
     /// Returns how far this replica has compacted its files.
-    #[doc(hidden)]
     pub fn progress(&self) -> Progress {
         *self.progress.borrow()
     }
 
     /// Subscribes to changes of [`Self::progress`].
-    #[doc(hidden)]
     pub fn watch_progress(&self) -> watch::Receiver<Progress> {
         self.progress.subscribe()
     }

@@ -38,7 +38,6 @@ impl Partition {
 
     /// Starts to append a batch of a transaction, and first opens the transaction in this partition
     /// if necessary. Returns once the batch has its position.
-    #[doc(hidden)]
     pub async fn start_transactional(
         &self,
         append: BatchAppend,

@@ -139,7 +139,6 @@ impl PartitionTransactions {
     }
 
     /// Returns the index of aborts as of now, or `None` if no transaction was ever aborted.
-    #[doc(hidden)]
     pub fn aborts(&self) -> Option<AbortIndex> {
         // Fast path: every committed read calls this, and most logs have no aborts.
         if self.applied.lock().aborts_end == 0 {
@@ -149,7 +148,6 @@ impl PartitionTransactions {
     }
 
     /// Returns a lookup in the aborts as of now, for a scan of the log.
-    #[doc(hidden)]
     pub fn abort_lookup(&self) -> AbortLookup {
         match self.aborts().map(AbortCursor::new) {
             Some(mut cursor) => {

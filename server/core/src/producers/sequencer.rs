@@ -186,7 +186,6 @@ impl ProducerStateManager {
     /// leader change, however, its first batch may still be in flight to the previous leader.
     /// Appending a later batch would make the retry of the first one fail permanently with a
     /// sequence error.
-    #[doc(hidden)]
     pub fn may_overtake_first_batch(&self, term: Term, batch: &Sequenced) -> bool {
         let Some(id) = ProducerId::new(batch.producer_id).filter(|_| batch.first != 0) else {
             return false;
@@ -203,7 +202,6 @@ impl ProducerStateManager {
 
     /// Returns whether a gap may be a batch that its producer will send again, because it went to
     /// the previous leader or was released.
-    #[doc(hidden)]
     pub fn may_fill_gap(&self) -> bool {
         let inner = self.lock();
         let disturbed = inner.leader_changed.max(inner.released);
@@ -212,7 +210,6 @@ impl ProducerStateManager {
 
     /// Returns whether `batch` repeats one that is committed, or else whether it repeats one that
     /// is in flight.
-    #[doc(hidden)]
     pub fn earlier_attempt(&self, batch: &Sequenced) -> Option<EarlierAttempt> {
         let id = ProducerId::new(batch.producer_id)?;
         let inner = self.lock();
@@ -236,7 +233,6 @@ impl ProducerStateManager {
     }
 
     /// Returns whether a batch of the producer is in the table or in flight.
-    #[doc(hidden)]
     pub fn knows(&self, producer_id: i64) -> bool {
         let inner = self.lock();
         ProducerId::new(producer_id).is_some_and(|id| {
@@ -246,7 +242,6 @@ impl ProducerStateManager {
     }
 
     /// Returns the stamp of a key that is in the table or in flight.
-    #[doc(hidden)]
     pub fn stamp_of(&self, producer_id: i64) -> Option<Stamp> {
         let id = ProducerId::new(producer_id)?;
         let inner = self.lock();
@@ -255,7 +250,6 @@ impl ProducerStateManager {
     }
 
     /// Returns whether the log is growing by claims of keys, which retention does not count.
-    #[doc(hidden)]
     pub fn has_recent_claims(&self) -> bool {
         self.lock().table.has_recent_claims()
     }

@@ -48,7 +48,6 @@ pub enum Holder {
 }
 
 impl Holder {
-    #[doc(hidden)]
     pub fn token(self) -> u64 {
         let (Self::Receipt(token) | Self::Session(token)) = self;
         token
@@ -351,7 +350,6 @@ pub struct PartitionQueues {
 }
 
 impl PartitionQueues {
-    #[doc(hidden)]
     pub fn apply(&self, command: QueueCommand) {
         let mut state = self.applied.lock();
         match command {
@@ -382,7 +380,6 @@ impl PartitionQueues {
 
     /// Returns the progress of a cursor that exists at metadata `revision` and starts at `start`.
     /// Returns `None` if that metadata is too old to tell a new cursor from a dropped one.
-    #[doc(hidden)]
     pub fn load(&self, cursor: u64, start: u64, revision: u64) -> Option<Progress> {
         let state = self.applied.lock();
         let stored = state.cursors.get(&cursor).cloned();
@@ -390,25 +387,21 @@ impl PartitionQueues {
     }
 
     /// Returns the first offset that one of the cursors has not read.
-    #[doc(hidden)]
     pub fn first_unread(&self) -> Option<u64> {
         self.applied.lock().cursors.values().map(|progress| progress.next).min()
     }
 
-    #[doc(hidden)]
     pub fn cursors(&self) -> Vec<u64> {
         self.applied.lock().cursors.keys().copied().collect()
     }
 
     /// Records that a working copy has changed its size, and returns the size of all others.
-    #[doc(hidden)]
     pub fn resize(&self, old_bytes: usize, new_bytes: usize) -> usize {
         self.working_bytes.fetch_add(new_bytes.wrapping_sub(old_bytes), Ordering::Relaxed)
             - old_bytes
     }
 
     /// Returns the estimated memory use, and its limit.
-    #[doc(hidden)]
     pub fn memory(&self) -> (usize, usize) {
         let cursors = &self.applied.lock().cursors;
         let used = cursors.values().map(Progress::entry_count).sum::<usize>() * ENTRY_MEMORY_BYTES;
@@ -425,7 +418,6 @@ impl PartitionQueues {
         checkpoint
     }
 
-    #[doc(hidden)]
     pub fn restore(&self, checkpoint: QueuesCheckpoint) {
         for (cursor, progress) in &checkpoint.cursors {
             enforce(|| in_cursor(*cursor, progress.check_invariants()));

@@ -21,15 +21,10 @@ const PREFIX: char = 'r';
 /// Identifies one delivery of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeliveryReceipt {
-    #[doc(hidden)]
     pub queue: u64,
-    #[doc(hidden)]
     pub group: GroupId,
-    #[doc(hidden)]
     pub cursor: u64,
-    #[doc(hidden)]
     pub offset: u64,
-    #[doc(hidden)]
     pub token: u64,
 }
 

@@ -192,7 +192,6 @@ pub struct QueueSettings {
     backoff_ms: u64,
     backoff_max_ms: u64,
     /// How long after its timestamp a record is first delivered, in milliseconds.
-    #[doc(hidden)]
     pub delay_ms: u64,
     /// Whether records with the same key are delivered one after another.
     pub order_by_key: bool,

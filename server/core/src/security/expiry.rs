@@ -12,7 +12,6 @@ const DAY_SECONDS: i64 = 86_400;
 
 /// The end of one certificate's validity.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct CertificateExpiry {
     /// A description of the certificate.
     pub certificate: String,

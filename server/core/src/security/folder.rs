@@ -127,7 +127,6 @@ impl ClusterFolder {
     }
 
     /// Returns the id of the directory's cluster.
-    #[doc(hidden)]
     pub fn cluster(&self) -> io::Result<Uuid> {
         Ok(self.load_ca()?.signer.cluster())
     }

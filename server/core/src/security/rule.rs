@@ -72,7 +72,6 @@ numbered! {
 
 impl Operation {
     /// Returns the name by which `ottla acl` and the HTTP API know this operation.
-    #[doc(hidden)]
     pub fn name(self) -> String {
         let value = clap::ValueEnum::to_possible_value(&self);
         value.expect("no operation is hidden").get_name().to_owned()

@@ -174,7 +174,6 @@ impl Password {
 
     /// Returns a value that changes whenever a password is set with a new salt. It may be
     /// published, whereas a digest of the keys would let its reader test guesses of the password.
-    #[doc(hidden)]
     pub fn salt_digest(&self) -> [u8; 32] {
         let salts = [&self.sha_256, &self.sha_512]
             .map(|verifier| verifier.as_ref().map(|verifier| &verifier.salt));

@@ -7,7 +7,6 @@ mod signature;
 mod status;
 
 pub use reload::PendingFiles;
-#[doc(hidden)]
 pub use signature::{Chain, NodeSignature};
 pub use status::{BrokerCertificates, TlsReport};
 

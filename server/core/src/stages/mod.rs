@@ -26,7 +26,6 @@ mod proposal;
 mod trace;
 
 pub use path::critical_path;
-#[doc(hidden)]
 pub use proposal::TimedProposal;
 pub(crate) use proposal::enqueue;
 pub use proposal::propose;

@@ -140,7 +140,6 @@ impl RemoteTier {
     }
 
     /// Returns whether an object exists. Its absence does not count as a failed request.
-    #[doc(hidden)]
     #[boxed]
     pub async fn exists(&self, path: &str) -> Result<bool, ObjectError> {
         Ok(self.get_if_present(path, 0..1).await?.is_some())

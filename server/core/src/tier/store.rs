@@ -45,7 +45,6 @@ pub trait ObjectStore: Debug + Send + Sync {
 
 /// The failure of a request to an [`ObjectStore`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum StoreError {
     /// The store has responded that the object does not exist.
     #[error("the object does not exist")]

@@ -123,19 +123,16 @@ impl Cluster {
     }
 
     /// Returns whether the disk of `broker` has stalled.
-    #[doc(hidden)]
     pub fn is_stalled(&self, broker: NodeId) -> bool {
         self.conditions.read(broker, |it| it.impairment) == Some(Impairment::StalledDisk)
     }
 
     /// Returns whether `broker` is starved of CPU time, unlike its peers.
-    #[doc(hidden)]
     pub fn is_starved(&self, broker: NodeId) -> bool {
         self.conditions.read(broker, |it| it.impairment) == Some(Impairment::Starved)
     }
 
     /// Returns whether optional work should avoid this node's disk.
-    #[doc(hidden)]
     pub fn is_disk_slow(&self) -> bool {
         self.conditions
             .read(self.router.id(), |it| it.delays)

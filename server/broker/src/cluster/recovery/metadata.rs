@@ -20,7 +20,6 @@ use uuid::Uuid;
 
 /// The metadata on one node, and the effects of continuing from it.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct MetadataReport {
     /// The node that owns the store.
     pub node: u64,

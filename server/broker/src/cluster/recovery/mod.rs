@@ -43,7 +43,6 @@ use tokio::time::Instant;
 impl Cluster {
     /// Plans a recovery, and changes nothing. It reads the affected logs for up to half of the time
     /// until `deadline`.
-    #[doc(hidden)]
     #[boxed]
     pub async fn plan_recovery(
         &self,
@@ -72,7 +71,6 @@ impl Cluster {
     }
 
     /// Carries out a plan that was just made.
-    #[doc(hidden)]
     #[boxed]
     pub async fn apply_recovery(
         &self,

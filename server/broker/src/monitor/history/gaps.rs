@@ -11,7 +11,6 @@ use utoipa::ToSchema;
 /// A period for which events may be missing. It has all fields of an event, so that a stream can
 /// carry both.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct EventGap {
     /// The end of the period, in milliseconds since the Unix epoch.
     pub at_ms: i64,

@@ -7,7 +7,6 @@ use protocol::api::EventView;
 
 /// The history after a position.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Timeline {
     /// The events, oldest first.
     pub events: Vec<EventView>,

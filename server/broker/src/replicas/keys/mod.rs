@@ -31,7 +31,6 @@ use storage::planted;
 use tokio::time::Instant;
 
 /// One user's request with an idempotency key.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct KeyedRequest {
     pub(super) key: Vec<u8>,

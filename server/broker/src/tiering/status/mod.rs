@@ -61,7 +61,6 @@ pub struct TierStatus {
 
 impl TierStatus {
     /// Returns whether `error` stops all use of the location, and so explains the other failures.
-    #[doc(hidden)]
     pub fn is_unusable(&self) -> bool {
         self.error.as_ref().is_some_and(|error| !error.starts_with(STALE_GENERATION))
     }

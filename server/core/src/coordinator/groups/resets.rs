@@ -9,7 +9,6 @@ use storage::planted;
 
 impl Groups {
     /// Returns the resets of `partitions` after the mark `seen`. An unknown group has none.
-    #[doc(hidden)]
     pub fn resets_since(
         &self,
         name: &GroupName,

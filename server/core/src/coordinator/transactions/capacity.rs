@@ -40,7 +40,6 @@ impl Transactions {
     }
 
     /// Returns the size of the ids that are too recent to be evicted at `now_ms`, and its limit.
-    #[doc(hidden)]
     pub fn recent_ids_bytes(&self, now_ms: i64) -> (usize, usize) {
         let idle_before_ms = now_ms.saturating_sub(EVICTION_IDLE_MS);
         let evictable = self.index.idle.iter().take_while(|(at_ms, _)| *at_ms < idle_before_ms);

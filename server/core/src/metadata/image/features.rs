@@ -33,7 +33,6 @@ impl Image {
     }
 
     /// Checks that a topic may have this many partitions. The error is a message for the user.
-    #[doc(hidden)]
     pub fn check_partition_count(&self, partitions: u32) -> Result<(), String> {
         if !(1..=PARTITIONS_MAX).contains(&partitions) {
             return Err(format!("{partitions} partitions; 1 to {PARTITIONS_MAX} are allowed"));
@@ -46,7 +45,6 @@ impl Image {
     }
 
     /// Checks that the cluster supports origins and the bulk requests of backups and mirrors.
-    #[doc(hidden)]
     pub fn require_copies(&self) -> Result<(), Error> {
         let result = self.require_level(COPIES_LEVEL, "this request");
         result.map_err(|message| Error::new(ErrorKind::PolicyViolation, message))

@@ -104,7 +104,6 @@ impl Image {
     }
 
     /// Returns the survivor of a group's last recovery.
-    #[doc(hidden)]
     pub fn recovered_from(&self, group: GroupId) -> Option<Member> {
         self.relocations.get(&group)?.survivor
     }

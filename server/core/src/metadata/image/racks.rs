@@ -6,13 +6,11 @@ use storage::GroupId;
 
 impl Image {
     /// Returns the rack of a broker, if it has one.
-    #[doc(hidden)]
     pub fn rack_of(&self, node: NodeId) -> Option<&str> {
         self.broker(node)?.rack.as_deref().filter(|rack| !rack.is_empty())
     }
 
     /// Returns the `leader.rack` of a partition's topic.
-    #[doc(hidden)]
     pub fn leader_rack(&self, group: GroupId) -> Option<&str> {
         self.group(group).and_then(|(_, _, topic, _)| topic.settings.leader_rack())
     }
@@ -28,7 +26,6 @@ impl Image {
 
     /// Returns the replicas that should lead a group, best first: those in the topic's
     /// `leader.rack`, then the first one.
-    #[doc(hidden)]
     pub fn preferred_leaders(
         &self,
         group: GroupId,

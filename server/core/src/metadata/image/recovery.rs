@@ -32,14 +32,12 @@ impl Recreation {
 
 impl Image {
     /// Returns the recoveries of the metadata, oldest first.
-    #[doc(hidden)]
     pub fn forks(&self) -> &[Fork] {
         &self.forks
     }
 
     /// Abandons the history after the entry `last`, and skips the values that it may have used. The
     /// fork prevails over the one numbered `rival`.
-    #[doc(hidden)]
     pub fn fork(
         &mut self,
         survivor: NodeId,
@@ -62,7 +60,6 @@ impl Image {
 
     /// Returns whether an abandoned history created a log, or moved it to its node in the revision
     /// `arrived_at`. Such a log may be the only copy of its records.
-    #[doc(hidden)]
     pub fn is_abandoned(&self, group: GroupId, arrived_at: u64) -> bool {
         self.forks.iter().any(|fork| {
             (fork.next_group..fork.first_group()).contains(&group)

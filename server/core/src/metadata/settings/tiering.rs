@@ -11,13 +11,11 @@ use crate::tier::TierPolicy;
 
 impl Settings {
     /// Returns whether the topic's old records are kept in the tier's location.
-    #[doc(hidden)]
     pub fn is_tiered(&self) -> bool {
         self.values.is_tiered
     }
 
     /// Returns how the topic is tiered, or `None` if it is not.
-    #[doc(hidden)]
     pub fn tier_policy(&self) -> Option<TierPolicy> {
         let texts = SettingsTextView(&self.overrides);
         let retention = self.retention();
@@ -35,7 +33,6 @@ impl Settings {
     }
 
     /// Returns whether the cleanup policy allows tiering.
-    #[doc(hidden)]
     pub fn can_be_tiered(&self) -> bool {
         self.values.cleaning.is_none()
     }
@@ -67,7 +64,6 @@ impl Settings {
     }
 
     /// Checks that these settings may replace `current`.
-    #[doc(hidden)]
     pub fn check_replacement_of(&self, current: &Self) -> Result<(), Error> {
         let may_delete = SettingsTextView(&self.overrides).text(REMOTE_DELETE_ON_DISABLE) == "true";
         if self.is_tiered() || !current.is_tiered() || may_delete {

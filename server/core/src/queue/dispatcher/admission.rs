@@ -282,7 +282,6 @@ impl Dispatcher {
     }
 
     /// Records that compaction may have removed scheduled records below `end`.
-    #[doc(hidden)]
     pub fn compacted_below(&mut self, end: u64) {
         self.schedule.compacted_below(end);
     }

@@ -7,10 +7,8 @@ use crate::queue::schedule::Slot;
 use serde::{Deserialize, Serialize};
 
 /// The state of a record in a queue. It is sent between brokers: add variants at the end.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum RecordState {
     /// The offset has no committed record.
     NoRecord,
@@ -29,9 +27,7 @@ pub enum RecordState {
 }
 
 /// The progress of a queue with one record.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RecordProgress {
     pub state: RecordState,
     /// The number of deliveries, while the queue remembers it.
@@ -42,7 +38,6 @@ pub struct RecordProgress {
 
 impl Dispatcher {
     /// Returns the progress with the `record` at an offset, for a queue that began at `start`.
-    #[doc(hidden)]
     pub fn progress_of(
         &self,
         offset: u64,

@@ -17,7 +17,6 @@ const ISSUED_DIR: &str = "issued";
 /// Whether nodes with the directory's files accept a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum CertificateState {
     /// The certificate is accepted.
     Valid,
@@ -31,7 +30,6 @@ pub enum CertificateState {
 
 /// A certificate that a security directory knows.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct CertificateRecord {
     /// `ca`, `node` or `user`.
     pub kind: &'static str,
@@ -73,7 +71,6 @@ impl CertificateRecord {
 
 impl ClusterFolder {
     /// Returns the trusted CAs, and then the known certificates by holder and age.
-    #[doc(hidden)]
     pub fn certificates(&self) -> io::Result<Vec<CertificateRecord>> {
         let trusted = self.trusted()?;
         let lists = self.lists(&trusted)?;
@@ -83,13 +80,11 @@ impl ClusterFolder {
     }
 
     /// Returns whether a trusted CA is from a release that kept no record of its certificates.
-    #[doc(hidden)]
     pub fn may_lack_records(&self) -> io::Result<bool> {
         Ok(self.trusted()?.iter().any(|ca| certificate::is_legacy_ca(&ca.info)))
     }
 
     /// Returns when the issuing CA expires, if a certificate that is issued now outlives it.
-    #[doc(hidden)]
     pub fn early_ca_expiry(&self) -> io::Result<Option<i64>> {
         let expires = self.load_ca()?.certificate.info.expires;
         Ok((expires < certificate::leaf_expiry()).then_some(expires))

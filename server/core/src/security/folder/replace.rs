@@ -24,7 +24,6 @@ const REPLACEMENT_FILE: &str = "replacement.json";
 
 /// A replacement of the CA that is under way.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct CaReplacement {
     /// The id of the CA that is replaced.
     pub old_ca: String,
@@ -36,7 +35,6 @@ pub struct CaReplacement {
     pub is_switched: bool,
 }
 
-#[doc(hidden)]
 impl ClusterFolder {
     /// Returns the replacement that is under way.
     pub fn replacement(&self) -> io::Result<Option<CaReplacement>> {

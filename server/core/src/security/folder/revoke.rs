@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 
 /// The result of a revocation.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Revocation {
     /// The path of the revocation list.
     pub list: PathBuf,
@@ -34,7 +33,6 @@ impl ClusterFolder {
 
     /// Revokes all certificates that `holder` has been issued. A holder without a known certificate
     /// is probably misspelled, so it is refused unless `allows_unknown` is set.
-    #[doc(hidden)]
     pub fn revoke_holder(&self, holder: &Holder, allows_unknown: bool) -> io::Result<Revocation> {
         let _lock = self.lock()?;
         let mut known = self.issued()?;
@@ -52,7 +50,6 @@ impl ClusterFolder {
     }
 
     /// Revokes the known certificate with this hexadecimal serial number.
-    #[doc(hidden)]
     pub fn revoke_serial(&self, serial: &str) -> io::Result<Revocation> {
         let digits = |text: &str| text.replace(':', "").trim_start_matches('0').to_uppercase();
         let _lock = self.lock()?;
@@ -67,14 +64,12 @@ impl ClusterFolder {
     }
 
     /// Revokes the first certificate in a PEM file.
-    #[doc(hidden)]
     pub fn revoke_file(&self, path: &Path) -> io::Result<Revocation> {
         let _lock = self.lock()?;
         self.revoke_one(read_certificate(path)?)
     }
 
     /// Returns the subjects of the trusted CAs whose keys the directory lacks.
-    #[doc(hidden)]
     pub fn foreign_authorities(&self) -> io::Result<Vec<String>> {
         let own = self.own_authorities()?;
         let mut trusted = self.trusted()?;

@@ -12,7 +12,6 @@ const SAMPLE_MAX: usize = 10;
 
 /// The certificate of a connected client.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ConnectedCertificate {
     /// The subject of the CA that issued the certificate.
     pub issuer: String,

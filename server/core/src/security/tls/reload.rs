@@ -36,7 +36,6 @@ impl Tls {
     }
 
     /// Reads the files without taking them into use.
-    #[doc(hidden)]
     pub fn read_pending(&self) -> PendingFiles {
         let current = self.current();
         let with_new_lists = read_file(&self.folder, REVOKED).and_then(|lists| {
@@ -60,7 +59,6 @@ impl Tls {
 
     /// Takes as much of `pending` into use as is safe with these peers. Returns whether anything
     /// changed, or why files were refused.
-    #[doc(hidden)]
     pub fn apply(&self, pending: PendingFiles, peers: &[TlsReport]) -> io::Result<bool> {
         let (next, refusal) = match pending.check(peers) {
             Ok(candidate) => (candidate, None),

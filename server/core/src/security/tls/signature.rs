@@ -79,7 +79,6 @@ impl NodeSignature {
 
 impl Tls {
     /// Checks that a handshake would accept these certificates now.
-    #[doc(hidden)]
     pub fn check_chain(&self, chain: &Chain) -> Result<(), Error> {
         let certificates = chain.certificates();
         let verified = match certificates.split_first() {

@@ -18,7 +18,6 @@ const EXPIRIES_MAX: usize = 16;
 
 /// The certificates that one broker uses.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct BrokerCertificates {
     /// The id of the broker.
     pub broker: u64,
@@ -51,7 +50,6 @@ pub struct TlsReport {
 
 impl Tls {
     /// Describes the files in use.
-    #[doc(hidden)]
     pub fn report(&self) -> TlsReport {
         let current = self.current();
         let authorities = &current.trust.authorities;

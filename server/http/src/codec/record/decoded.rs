@@ -13,7 +13,6 @@ use std::collections::BTreeMap;
 /// be encoded.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct DecodedForm<'a> {
     /// The schema. Without it, `subject` and `version` select one.
     pub id: Option<SchemaId>,
