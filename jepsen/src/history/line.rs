@@ -21,7 +21,7 @@ const QUEUE_NOTE: &str = "queue-note";
 /// The field `f` of a [`Growth`].
 const GROWTH_NOTE: &str = "growth";
 
-/// An observation that only the index reads. [`Operation`] is exhaustive, so it cannot hold these.
+/// An observation that is not an [`Operation`], and that only the index reads.
 #[derive(Serialize)]
 #[serde(untagged)]
 pub(crate) enum Note {

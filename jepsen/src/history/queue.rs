@@ -130,9 +130,8 @@ pub enum QueueStep {
     Final(FinalState),
 }
 
-/// A fact about schedules, cancellations, uncounted releases or redrives. Programs match
-/// [`QueueStep`] and [`Operation`](super::Operation) exhaustively, so a note is a line of its own
-/// kind, which only the index reads.
+/// A fact about schedules, cancellations, uncounted releases or redrives. A note is a line of its
+/// own kind, which only the index reads.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum QueueNote {

@@ -1,4 +1,4 @@
-//! The values of the `state` fields, which the released response types declare as strings.
+//! The values of the `state` fields, which the client's response types declare as strings.
 
 use super::cluster::BrokerView;
 use super::copy::MirrorView;
