@@ -1,6 +1,6 @@
 //! Safe wrappers for two ioctls that no crate offers safely: shutting down a file system to
 //! simulate a power cut, and creating a TUN device. All `unsafe` code in this workspace is in this
-//! file and in `sim/entropy`.
+//! file and in `jepsen/sim/entropy`.
 
 use std::fs::{File, OpenOptions};
 use std::io;

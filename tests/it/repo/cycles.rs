@@ -148,7 +148,7 @@ fn reachable(graph: &BTreeMap<String, BTreeSet<String>>, from: &str) -> BTreeSet
 fn modules_have_no_circular_dependencies() {
     assert!(ALLOWED.len() <= ALLOWED_MAX, "too many cycles are allowed");
     let mut cycles = BTreeSet::new();
-    for package in crate_directories(root()).into_iter().chain([root().join("fuzz")]) {
+    for package in crate_directories(root()).into_iter().chain([root().join("jepsen/fuzz")]) {
         let src = package.strip_prefix(root()).unwrap().join("src");
         for (dir, graph) in Crate::read(&root().join(&src)).dependency_graphs() {
             for module in graph.keys() {

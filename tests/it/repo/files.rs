@@ -12,7 +12,7 @@ const EXEMPT_LINES: &[&str] = &["\"/proc/", "\"/sys/", "stdin().is_terminal()"];
 
 /// The sources that may read directly, by the start of their path, each with what it reads.
 const EXEMPT_SOURCES: &[(&str, &str)] = &[
-    ("schema/src/avro/resolve.rs", "a text in memory, without its comments"),
+    ("protocol/schema/src/avro/resolve.rs", "a text in memory, without its comments"),
     ("server/broker/src/monitor/history/file.rs", "the events that the node wrote"),
     ("server/core/src/process", "the kernel's statistics"),
     ("server/core/src/security/folder/files.rs", "nothing; it syncs a directory"),
@@ -35,7 +35,7 @@ const PARENT_WATCH: (&str, &str) =
 fn files_from_users_are_read_only_through_one_module() {
     let mut violations = Vec::new();
     let mut uses = 0;
-    for source in sources(&["src", "server", "client/src", "schema/src"]) {
+    for source in sources(&["src", "server", "client/src", "protocol/schema/src"]) {
         let path = source.path.to_str().unwrap();
         if path.ends_with("tests.rs") || EXEMPT_SOURCES.iter().any(|it| path.starts_with(it.0)) {
             continue;

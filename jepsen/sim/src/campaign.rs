@@ -152,7 +152,7 @@ fn detect_bug(
 ) -> bool {
     let name = bug.name();
     if symptoms_of(bug).is_empty() {
-        eprintln!("{name} has no symptom in sim/src/symptoms.rs, so no failure will count");
+        eprintln!("{name} has no symptom in jepsen/sim/src/symptoms.rs, so no failure will count");
     }
     let wanted = if std::env::var_os(FIRST_DETECTION).is_some() { 1 } else { DETECTIONS };
     let mut detections = Vec::new();

@@ -49,14 +49,14 @@ mod copies;
 mod corruption;
 mod faults;
 mod history;
-#[path = "../../../tests/it/corruption/matrix/mod.rs"]
+#[path = "../../../../tests/it/corruption/matrix/mod.rs"]
 mod matrix;
 mod member;
 mod membership;
 mod outside;
 mod round;
 mod sasl;
-#[path = "../../../tests/it/combined/crossings/scenario.rs"]
+#[path = "../../../../tests/it/combined/crossings/scenario.rs"]
 mod scenario;
 
 use cluster::{
