@@ -9,7 +9,10 @@ fn crates_do_not_use_forbidden_dependencies() {
     let mut violations = Vec::new();
     let forbidden: &[(&str, &[&str])] = &[
         ("protocol/src", &["openraft", "tokio", "axum", "reqwest", "storage::", "raft::"]),
-        ("storage/planted/src", &["openraft", "tokio", "axum", "protocol::", "storage::", "raft::"]),
+        (
+            "storage/planted/src",
+            &["openraft", "tokio", "axum", "protocol::", "storage::", "raft::"],
+        ),
         ("storage/src", &["openraft", "tokio", "axum", "raft::"]),
         ("raft/src", &["axum", "sled::", "server::"]),
         ("client/src", &["openraft", "sled::", "axum", "storage::", "raft::", "server::"]),
