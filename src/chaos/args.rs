@@ -3,12 +3,12 @@
 use super::history::FaultKind;
 use super::verdict::FindingKind;
 use crate::cli::duration;
-use crate::commands::demo::CAN_ISOLATE;
 use crate::commands::dev::{InitialTopic, parse_topic};
 use clap::{Args, ValueEnum};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
+use testbed::CAN_ISOLATE;
 
 /// The maximum of each time on the command line.
 const TIME_MAX: Duration = Duration::from_hours(24);

@@ -33,7 +33,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::stop::ShutdownSignals;
-use crate::commands::demo::{CAN_ISOLATE, TemporaryCluster, TemporaryClusterOptions};
+use crate::commands::demo::{TemporaryCluster, TemporaryClusterOptions};
 use client::{Client, NewTopic};
 use history::{FaultKind, clock};
 use program::Program;
@@ -49,6 +49,7 @@ use std::path::Path;
 use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
+use testbed::CAN_ISOLATE;
 use tokio::time::timeout;
 use verdict::{Conclusion, FindingKind, Verdict, mistakes};
 
@@ -90,7 +91,7 @@ async fn test(args: &ChaosArgs, output: &mut Output) -> Result<Exit, Failure> {
     }
     server_core::process::raise_open_file_limit();
     let mut signals = ShutdownSignals::listen()?;
-    let (listeners, addresses) = Listeners::bind(args.demo_ports).await?;
+    let (listeners, addresses) = Listeners::bind(args.demo_ports)?;
     report::prepare(&args.report)?;
     let log = create_log(&args.report.join(report::PROGRAM_LOG))?;
     let options = TemporaryClusterOptions {

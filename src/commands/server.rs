@@ -149,7 +149,7 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
     if args.force_pacing {
         server.broker().force_pacing();
     }
-    let _alias = alias::start(args.http_alias, server.http_address()).await;
+    let _alias = alias::start(args.http_alias, server.http_address());
     systemd::notify_ready();
     let parent_exited = async {
         if args.exit_with_parent {

@@ -35,11 +35,9 @@ impl KafkaProxy {
         endpoint: Endpoint,
         address: String,
     ) {
-        let Ok(mut node) = TcpStream::connect(address).await else {
+        let Ok(mut node) = testbed::connect(address).await else {
             return self.recorder.begin(endpoint, Operation::default()).finish(End::Cut);
         };
-        // A failure only costs latency.
-        node.set_nodelay(true).ok();
         let (from_program, to_program) = program.split();
         let (from_node, to_node) = node.split();
         let (sent, mut unanswered) = mpsc::channel(IN_FLIGHT_MAX);

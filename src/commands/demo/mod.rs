@@ -1,18 +1,19 @@
 //! `ottla demo`: runs a local cluster whose nodes are child processes, and injects faults into it.
 //!
 //! ```text
-//!   plan, ports  the addresses of the nodes, which a restart reuses, and their reservation
+//!   plan         the addresses of the nodes, which a restart reuses, and their reservation
 //!   credentials  the certificates and the administrator of a secured cluster
-//!   child        starts and signals one node process
+//!   child        the command line of a node
 //!   state        the states of the nodes, and the actions that change them
 //!   supervisor   owns the processes, and applies actions
 //!   readiness    waits for a healthy cluster
-//!   peer_proxy   delays or holds the traffic between nodes
 //!   stable       the HTTP address that survives any node
 //!   control      the subcommands, and the socket through which they reach the supervisor
 //!   text         the text output
 //!   temporary    a cluster whose data is deleted afterwards, for `tour`, `bench` and `chaos`
 //! ```
+//!
+//! The crate `testbed` provides the processes, the ports and the proxies between the nodes.
 //!
 //! Each child holds one end of a pipe to this process and exits when the pipe closes, so no child
 //! outlives the demo, even if the demo is killed. The kernel then resumes a paused child.
@@ -20,9 +21,7 @@
 mod child;
 mod control;
 mod credentials;
-mod peer_proxy;
 mod plan;
-mod ports;
 mod readiness;
 mod stable;
 mod state;
@@ -31,11 +30,9 @@ mod temporary;
 mod text;
 
 pub(crate) use control::discovery::{fault_hint, stable_address};
-pub(crate) use peer_proxy::CAN_ISOLATE;
 pub(crate) use plan::{
     Advertised, DEFAULT_DATA_DIR, Plan, STABLE_HTTP, default_addresses, start_command,
 };
-pub(crate) use ports::Reservations;
 pub(crate) use state::Action;
 pub(crate) use temporary::{ClusterAuthMode, TemporaryCluster, TemporaryClusterOptions};
 
@@ -62,6 +59,7 @@ use supervisor::{Network, Supervisor};
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 
 /// Flags of `ottla demo`.
 #[derive(Debug, Args)]
@@ -199,7 +197,7 @@ async fn start_nodes(args: &DemoArgs) -> Result<Supervisor, Failure> {
         ..NodeOptions::new(data)?
     };
     let network = if args.direct { Network::Direct } else { Network::Isolatable };
-    Supervisor::start(plan, ports, options, network).await
+    Supervisor::start(plan, ports, options, network)
 }
 
 /// Waits for Ctrl-C or SIGTERM.
@@ -231,9 +229,10 @@ async fn serve(
         secure: plan::security_dir(data).exists(),
         nodes: statuses.borrow().clone(),
     };
-    let mut tasks = stable::start(&demo.http, statuses.clone()).await.map_err(|error| {
+    let _stable = stable::start(&demo.http, statuses.clone()).map_err(|error| {
         Failure::new(Exit::Conflict, format!("cannot listen on {}: {error}", demo.http))
     })?;
+    let mut tasks = JoinSet::new();
     let (actions, pending) = mpsc::channel(1);
     match lock.listen(addresses.first().map_or("", String::as_str)).await {
         Ok(listener) => {

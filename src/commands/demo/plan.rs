@@ -1,13 +1,13 @@
 //! The listen addresses of a demo cluster. They are saved in the data directory, so that clients
 //! find a restarted demo at the same addresses.
 
-use super::ports::Reservations;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use testbed::Reservations;
 
 /// The default data directory of a demo.
 pub(crate) const DEFAULT_DATA_DIR: &str = "ottla-demo";

@@ -6,66 +6,29 @@
 
 use super::state::{NodeStatus, NodeStatuses, State};
 use std::io;
-use std::net::SocketAddr;
-use std::time::Duration;
+use testbed::{Port, Proxy, connect};
 use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::net::TcpStream;
 
-/// The maximum number of forwarded connections. Further ones wait in the listener's backlog.
-const CONNECTIONS_MAX: usize = 4096;
-/// The pause after a failure to accept or to listen.
-const RETRY_DELAY: Duration = Duration::from_millis(100);
-
-/// Serves `address` until the returned task is dropped.
-pub(super) async fn start(address: &str, mut statuses: NodeStatuses) -> io::Result<JoinSet<()>> {
-    let mut listener = TcpListener::bind(address).await?;
-    let address = listener.local_addr()?;
-    let mut task = JoinSet::new();
-    task.spawn(async move {
-        let mut connections = JoinSet::new();
+/// Serves `address` until the returned proxy is dropped.
+pub(super) fn start(address: &str, statuses: NodeStatuses) -> io::Result<Proxy> {
+    Ok(Port::bind(address)?.spawn(|mut port| async move {
+        let mut changes = statuses.clone();
+        let is_down = |nodes: &Vec<NodeStatus>| candidates(nodes).is_empty();
         loop {
-            serve(listener, &statuses, &mut connections).await;
-            if statuses.wait_for(|nodes| !candidates(nodes).is_empty()).await.is_err() {
+            let outage = async { drop(changes.wait_for(is_down).await) };
+            port.serve_until(|client| relay(client, statuses.clone()), outage).await;
+            if changes.wait_for(|nodes| !is_down(nodes)).await.is_err() {
                 return;
             }
-            listener = listen_again(address).await;
         }
-    });
-    Ok(task)
-}
-
-/// Accepts connections until no node runs.
-async fn serve(listener: TcpListener, statuses: &NodeStatuses, connections: &mut JoinSet<()>) {
-    let mut changes = statuses.clone();
-    while !candidates(&changes.borrow_and_update()).is_empty() {
-        tokio::select! {
-            accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
-                Ok((client, _)) => drop(connections.spawn(relay(client, statuses.clone()))),
-                Err(_) => sleep(RETRY_DELAY).await,
-            },
-            Some(_) = connections.join_next() => {}
-            Ok(()) = changes.changed() => {}
-        }
-    }
-}
-
-async fn listen_again(address: SocketAddr) -> TcpListener {
-    loop {
-        match TcpListener::bind(address).await {
-            Ok(listener) => return listener,
-            Err(_) => sleep(RETRY_DELAY).await,
-        }
-    }
+    }))
 }
 
 async fn relay(mut client: TcpStream, mut statuses: NodeStatuses) {
     let nodes = statuses.borrow().clone();
     for node in candidates(&nodes) {
-        let Ok(mut upstream) = TcpStream::connect(&node.plan.http).await else { continue };
-        // A failure only costs latency.
-        client.set_nodelay(true).and(upstream.set_nodelay(true)).ok();
+        let Ok(mut upstream) = connect(&node.plan.http).await else { continue };
         tokio::select! {
             biased;
             _ = statuses.wait_for(|nodes| must_leave(nodes, node.plan.id)) => {}

@@ -1,12 +1,9 @@
 //! Owns the node processes of a local cluster, and injects faults into them.
 //!
-//! Signals go only to children that have not been reaped, so a process id cannot have been reused.
 //! Every change of state is published, and the proxies and the control socket follow it.
 
-use super::child::{Child, NodeExitStatus, NodeOptions};
-use super::peer_proxy::{self, CAN_ISOLATE, Effect, PeerProxy};
+use super::child::{self, NodeOptions};
 use super::plan::{self, Plan};
-use super::ports::Reservations;
 use super::readiness::wait_until_healthy;
 use super::state::{Action, NodeStatus, NodeStatuses, State};
 use crate::cli::exit::Exit;
@@ -16,8 +13,10 @@ use futures::future::join_all;
 use rustix::process::Signal;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::process::ExitStatus;
 use std::time::Duration;
-use tokio::net::TcpListener;
+use testbed::peer::{self, Effect, Member, Members};
+use testbed::{CAN_ISOLATE, Port, Process, Proxy, Reservations, check_isolation};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -42,18 +41,20 @@ pub(super) struct Supervisor {
     options: NodeOptions,
     network: Network,
     /// The processes that have not been reaped, by node id.
-    children: BTreeMap<u64, Child>,
+    children: BTreeMap<u64, Process>,
     statuses: watch::Sender<Vec<NodeStatus>>,
+    /// The part of the statuses that the peer proxies follow.
+    members: watch::Sender<Members>,
     /// The unexpected exits that have not been reported yet, at most one for each start of a node.
     exits: VecDeque<Failure>,
     child_signals: unix::Signal,
-    proxies: Vec<PeerProxy>,
+    proxies: Vec<Proxy>,
     ports: Reservations,
 }
 
 impl Supervisor {
     /// Starts all nodes, without waiting for them.
-    pub(super) async fn start(
+    pub(super) fn start(
         plan: Plan,
         ports: Reservations,
         options: NodeOptions,
@@ -71,6 +72,7 @@ impl Supervisor {
             |error| Failure::new(Exit::Failed, format!("the cluster cannot be started: {error}"));
         let mut supervisor = Self {
             statuses: watch::Sender::new(statuses.collect()),
+            members: watch::Sender::default(),
             plan,
             options,
             network,
@@ -80,7 +82,7 @@ impl Supervisor {
             proxies: Vec::new(),
             ports,
         };
-        supervisor.start_proxies().await.map_err(to_failure)?;
+        supervisor.start_proxies().map_err(to_failure)?;
         for id in supervisor.plan.ids() {
             supervisor.start_node(id)?;
         }
@@ -89,20 +91,19 @@ impl Supervisor {
 
     /// Starts a proxy on the peer address of each node and moves the node to another port, if the
     /// network needs proxies.
-    async fn start_proxies(&mut self) -> io::Result<()> {
+    fn start_proxies(&mut self) -> io::Result<()> {
         for node in &mut self.plan.nodes {
             let effect = match self.network {
-                Network::Delayed(round_trip) => Effect::Delay { round_trip },
+                Network::Delayed(round_trip) => Effect::Delay(round_trip),
                 Network::Isolatable if CAN_ISOLATE => {
-                    Effect::Isolate { node: node.id, statuses: self.statuses.subscribe() }
+                    Effect::Isolate(node.id, self.members.subscribe())
                 }
                 Network::Direct | Network::Isolatable => break,
             };
             let address = self.ports.reserve_any()?;
             node.proxied_peer = Some(address.to_string());
             self.ports.unlock(&node.peer)?;
-            let listener = TcpListener::bind(&node.peer).await?;
-            self.proxies.push(PeerProxy::start(listener, address, effect)?);
+            self.proxies.push(peer::start(Port::bind(&node.peer)?, address, effect));
         }
         Ok(())
     }
@@ -116,7 +117,7 @@ impl Supervisor {
     }
 
     /// Returns the process of a node, unless the node is down.
-    pub(super) fn child(&self, id: u64) -> Option<&Child> {
+    pub(super) fn child(&self, id: u64) -> Option<&Process> {
         self.children.get(&id)
     }
 
@@ -168,7 +169,7 @@ impl Supervisor {
             return Err(Failure::new(Exit::NotFound, message));
         };
         let conflict = |message: String| Failure::new(Exit::Conflict, message);
-        let Some(pid) = self.child(id).and_then(Child::pid) else {
+        let Some(pid) = self.child(id).map(Process::id) else {
             let statuses = self.statuses.borrow();
             // The ports of such a node are not locked, so that it can be started by hand.
             let has_exited =
@@ -190,8 +191,10 @@ impl Supervisor {
             return Ok(());
         }
         let possible = match self.network {
-            Network::Isolatable => peer_proxy::check_isolation(pid),
-            Network::Direct | Network::Delayed(_) => Err("the demo runs with --direct".to_owned()),
+            Network::Isolatable => check_isolation(pid),
+            Network::Direct | Network::Delayed(_) => {
+                Err(io::Error::other("the demo runs with --direct"))
+            }
         };
         possible.map_err(|reason| {
             conflict(format!("node {id} cannot be isolated: {reason}"))
@@ -204,11 +207,11 @@ impl Supervisor {
         let child = node
             .addresses()
             .try_for_each(|address| self.ports.unlock(address))
-            .and_then(|()| Child::start(node, &self.plan, &self.options))
+            .and_then(|()| child::start(node, &self.plan, &self.options))
             .map_err(|error| {
                 Failure::new(Exit::Failed, format!("node {id} cannot be started: {error}"))
             })?;
-        self.update(id, |node| (node.state, node.pid) = (State::Running, child.pid()));
+        self.update(id, |node| (node.state, node.pid) = (State::Running, Some(child.id())));
         self.children.insert(id, child);
         Ok(())
     }
@@ -231,12 +234,13 @@ impl Supervisor {
             child.signal(Signal::CONT);
         }
         let stopping = self.children.iter_mut().filter(|(id, _)| ids.contains(id));
-        let exits = join_all(stopping.map(|(_, child)| timeout(STOP_TIMEOUT, child.wait()))).await;
-        for exited in exits.into_iter().flatten() {
-            if let NodeExitStatus::Error(_) = exited.status {
-                self.exits.push_back(exited.failure(&self.options.data));
+        let exits = stopping
+            .map(|(&id, child)| timeout(STOP_TIMEOUT, async move { (id, child.wait().await) }));
+        for (id, status) in join_all(exits).await.into_iter().flatten() {
+            if !status.as_ref().is_ok_and(ExitStatus::success) {
+                self.exits.push_back(child::death(&self.options.data, id, status));
             }
-            self.mark_down(exited.id, State::Stopped);
+            self.mark_down(id, State::Stopped);
         }
         self.kill(ids).await;
     }
@@ -244,7 +248,8 @@ impl Supervisor {
     /// Waits for a node that was sent a signal to exit.
     pub(super) async fn reap(&mut self, id: u64, state: State) {
         if let Some(child) = self.children.get_mut(&id) {
-            child.wait().await;
+            // A wait fails only if the process is gone.
+            child.wait().await.ok();
             self.mark_down(id, state);
         }
     }
@@ -269,10 +274,11 @@ impl Supervisor {
     fn refresh(&mut self) {
         for id in self.plan.ids() {
             let Some(child) = self.children.get_mut(&id) else { continue };
-            if let Some(exited) = child.try_wait() {
-                self.exits.push_back(exited.failure(&self.options.data));
+            if let Some(status) = child.try_wait().transpose() {
+                self.exits.push_back(child::death(&self.options.data, id, status));
                 self.mark_down(id, State::Exited);
-            } else if let Some(state) = child.take_state_change() {
+            } else if let Some(is_paused) = child.take_pause_change() {
+                let state = if is_paused { State::Paused } else { State::Running };
                 self.update(id, |node| node.state = state);
             }
         }
@@ -296,6 +302,8 @@ impl Supervisor {
             let is_modified = *node != before;
             if is_modified {
                 node.changed = latest + 1;
+                let member = Member { pid: node.pid, is_isolated: node.isolated };
+                self.members.send_modify(|members| _ = members.insert(id, member));
             }
             is_modified
         });

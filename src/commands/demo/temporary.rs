@@ -106,7 +106,7 @@ impl TemporaryCluster {
         let engine = engine.unwrap_or_else(|| DEFAULT_ENGINE.to_owned());
         let options =
             NodeOptions { engine: Some(engine.clone()), ..NodeOptions::new(data.path())? };
-        let supervisor = Supervisor::start(plan, ports, options, network).await?;
+        let supervisor = Supervisor::start(plan, ports, options, network)?;
         let mut nodes = Self { supervisor, engine, round_trip, data };
         let ready = Box::pin(nodes.supervisor.wait_until_ready(READY_TIMEOUT, &client));
         if let Err(failure) = ready.await {
@@ -150,7 +150,7 @@ impl TemporaryCluster {
     /// Returns the node id, HTTP address and process id of each running node.
     pub(crate) fn running(&self) -> impl Iterator<Item = (u64, &str, u32)> {
         let nodes = self.supervisor.plan().nodes.iter();
-        nodes.filter_map(|it| Some((it.id, it.http.as_str(), self.supervisor.child(it.id)?.pid()?)))
+        nodes.filter_map(|it| Some((it.id, it.http.as_str(), self.supervisor.child(it.id)?.id())))
     }
 
     /// Returns the process ids of the running nodes.

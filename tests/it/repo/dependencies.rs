@@ -16,6 +16,7 @@ fn crates_do_not_use_forbidden_dependencies() {
         ("storage/src", &["openraft", "tokio", "axum", "raft::"]),
         ("raft/src", &["axum", "sled::", "server::"]),
         ("client/src", &["openraft", "sled::", "axum", "storage::", "raft::", "server::"]),
+        ("tools/testbed/src", &["protocol::", "storage::", "raft::", "client::", "server::"]),
         ("server", &["openraft::", "sled::"]),
         ("src", &["openraft::", "sled::"]),
     ];
@@ -74,14 +75,14 @@ fn only_the_platform_layers_use_proc_and_sys() {
         "server/core/src/process/cgroup.rs",
         "storage/src/commit/delay.rs",
         // Other systems refuse to isolate a node, and have no network namespaces.
-        "src/commands/demo/peer_proxy/socket_owner.rs",
+        "tools/testbed/src/owner.rs",
         "src/commands/demo/control/socket.rs",
         // Other systems adopt no orphans, so only the process group is killed there.
         "src/chaos/supervisor.rs",
     ]
     .map(Path::new);
     let violations: Vec<String> =
-        sources(&["src", "server", "client/src", "raft/src", "storage/src"])
+        sources(&["src", "server", "client/src", "raft/src", "storage/src", "tools/testbed/src"])
             .iter()
             .filter(|source| !allowed.contains(&source.path.as_path()))
             .flat_map(|source| source.code().map(move |(line, text)| (source, line, text)))

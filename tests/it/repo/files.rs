@@ -19,8 +19,6 @@ const EXEMPT_SOURCES: &[(&str, &str)] = &[
     ("src/chaos/supervisor.rs", "the kernel's table of processes"),
     ("src/cli/input.rs", "standard input, which it passes to `protocol::text`"),
     ("src/cli/output.rs", "the answer to a prompt"),
-    ("src/commands/demo/child.rs", "the log of a node"),
-    ("src/commands/demo/peer_proxy/socket_owner.rs", "the kernel's table of connections"),
     ("src/commands/demo/plan.rs", "the state that the demo wrote"),
     ("src/commands/offline.rs", "a data directory"),
     ("src/commands/produce/read/stream.rs", "records, which may not fit in memory"),

@@ -5,7 +5,7 @@ use super::messages::Request;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::commands::demo::child::{ExitedNode, NodeExitStatus};
+use crate::commands::demo::child::death;
 use crate::commands::demo::credentials::admin_client;
 use crate::commands::demo::readiness::not_ready_reason;
 use crate::commands::demo::state::{Action, DemoStatus, NodeStatus, State};
@@ -175,8 +175,8 @@ async fn wait_for_recovery(
         demo.call(&Request::Status, timeout).await?;
         let mut exited = demo.status.nodes.iter().filter(|node| node.state == State::Exited);
         if let Some(node) = exited.find(|node| ids.contains(&node.plan.id)) {
-            let status = NodeExitStatus::Error("it exited during its recovery".to_owned());
-            return Err(ExitedNode { id: node.plan.id, status }.failure(&demo.status.data));
+            let status = Err(std::io::Error::other("it exited during its recovery"));
+            return Err(death(&demo.status.data, node.plan.id, status));
         }
         if Instant::now() >= deadline {
             let message =
