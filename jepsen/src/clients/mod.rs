@@ -68,7 +68,7 @@ async fn run_in(
     settings: &Settings,
     programs: &[ClientProgram],
 ) -> io::Result<Report> {
-    let _listeners = environment.open_listeners()?;
+    let _proxies = environment.start_proxies()?;
     let cluster = Arc::new(Cluster::prepare(&mut environment, server_under_test(settings))?);
     cluster.bootstrap(STARTUP_TIMEOUT).await?;
     let header = header(settings, &environment, &cluster);

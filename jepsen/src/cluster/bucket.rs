@@ -1,14 +1,12 @@
 //! The location of a cluster's tiered storage, which a fault can make unreachable.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
-use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Mutex, watch};
-use tokio::task::JoinSet;
+use testbed::{Fault, Link};
+use tokio::sync::Mutex;
 use uuid::Uuid;
 
 use crate::environment::janitor::Resource;
@@ -37,8 +35,9 @@ pub(crate) struct Bucket {
 enum Backend {
     /// A directory that belongs to this run.
     Directory(PathBuf),
-    /// A proxy in front of an S3 server.
-    S3 { is_down: watch::Sender<bool>, _proxy: JoinSet<()> },
+    /// A proxy in front of an S3 server. An outage closes its connections, also between a request
+    /// and its response.
+    S3(Link),
 }
 
 impl Bucket {
@@ -65,18 +64,13 @@ impl Bucket {
                 KEYS.join(" and ")
             )));
         };
-        let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        listener.set_nonblocking(true)?;
-        let url = format!("http://{}", listener.local_addr()?);
+        let link = Link::start(&server.to_string(), Fault::None)?;
+        let url = format!("http://{}", link.address());
         // The endpoint for S3 alone takes precedence, so an inherited one must not remain.
         let variables =
             [(ENDPOINT, url.as_str()), ("AWS_ENDPOINT_URL_S3", &url), ("AWS_ALLOW_HTTP", "true")];
         let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        let is_down = watch::Sender::new(false);
-        let mut proxy = JoinSet::new();
-        proxy.spawn(forward(TcpListener::from_std(listener)?, server, is_down.subscribe()));
-        let backend = Backend::S3 { is_down, _proxy: proxy };
-        Ok(Self { backend, variables, outage: Mutex::default() })
+        Ok(Self { backend: Backend::S3(link), variables, outage: Mutex::default() })
     }
 
     /// Starts an outage, or ends the current one.
@@ -87,7 +81,8 @@ impl Bucket {
                 let [objects, placeholder] = [OBJECTS, PLACEHOLDER].map(|name| dir.join(name));
                 renameat_with(CWD, objects, CWD, placeholder, RenameFlags::EXCHANGE)?;
             }
-            Backend::S3 { is_down, .. } => is_down.send_modify(|is_down| *is_down = !*is_down),
+            Backend::S3(link) if link.fault() == Fault::Cut => link.set(Fault::None),
+            Backend::S3(link) => link.set(Fault::Cut),
         }
         Ok(())
     }
@@ -97,7 +92,7 @@ impl Bucket {
     pub(crate) fn object_sizes(&self) -> io::Result<Option<Vec<u64>>> {
         match &self.backend {
             Backend::Directory(dir) => sizes_below(dir).map(Some),
-            Backend::S3 { .. } => Ok(None),
+            Backend::S3(_) => Ok(None),
         }
     }
 }
@@ -113,27 +108,4 @@ fn sizes_below(dir: &Path) -> io::Result<Vec<u64>> {
         }
     }
     Ok(sizes)
-}
-
-/// Forwards connections to `server`. An outage closes them, also between a request and its
-/// response.
-async fn forward(listener: TcpListener, server: SocketAddr, is_down: watch::Receiver<bool>) {
-    let mut connections = JoinSet::new();
-    while let Ok((mut inbound, _)) = listener.accept().await {
-        while connections.try_join_next().is_some() {}
-        let mut is_down = is_down.clone();
-        connections.spawn(async move {
-            let copy = async {
-                let mut outbound = TcpStream::connect(server).await?;
-                inbound.set_nodelay(true)?;
-                outbound.set_nodelay(true)?;
-                copy_bidirectional(&mut inbound, &mut outbound).await
-            };
-            tokio::select! {
-                biased;
-                _ = is_down.wait_for(|is_down| *is_down) => {}
-                _ = copy => {}
-            }
-        });
-    }
 }

@@ -6,13 +6,15 @@ mod bucket;
 mod invariants;
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, File};
 use std::io;
 use std::path::PathBuf;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 
+use testbed::{log_tail, node_command};
 use tokio::sync::Mutex;
 
 pub use admin::{Admin, PartitionView};
@@ -23,7 +25,7 @@ pub(crate) use bucket::Bucket;
 use invariants::NodeLogs;
 
 use crate::environment::{
-    Environment, GUEST_FIRST, Host, Janitor, Launch, Links, ProcessState, Server, Site,
+    Environment, GUEST_FIRST, Host, Janitor, Links, ProcessState, Server, Site,
 };
 use crate::history::{Header, Key, Leadership, Partition};
 use crate::timeouts::ScaledDeadline;
@@ -204,12 +206,12 @@ impl Cluster {
         header.environment.insert("binary".to_owned(), binary);
     }
 
-    fn launch_spec(&self, node: &Node, id: u8) -> Launch {
+    fn command(&self, node: &Node, id: u8) -> Command {
         let site = &node.site;
-        let mut arguments: Vec<String> =
-            ["server", "--exit-with-parent", "--insecure"].map(String::from).into();
+        let mut command = node_command(&self.product.binary);
+        command.arg("--insecure");
         let mut push_flag =
-            |flag: &str, value: String| arguments.extend([format!("--{flag}"), value]);
+            |flag: &str, value: String| _ = command.args([format!("--{flag}"), value]);
         push_flag("node-id", id.to_string());
         push_flag("rack", self.rack_of(id.into()));
         push_flag("data", site.data.display().to_string());
@@ -238,17 +240,17 @@ impl Cluster {
         );
         if self.product.is_closed {
             let dir = security_dir(site).join(format!("node-{}", site.id));
-            arguments.extend(["--secure".to_owned(), dir.display().to_string()]);
+            push_flag("secure", dir.display().to_string());
         }
-        arguments.extend(self.product.flags.iter().cloned());
-        let variables = node.variables.lock();
-        Launch {
-            program: self.product.binary.clone(),
-            arguments,
-            variables: [self.product.variables.as_slice(), variables.as_slice()].concat(),
-            namespace: site.namespace.clone(),
-            log: site.log.clone(),
+        command.args(&self.product.flags);
+        for (name, _) in std::env::vars_os() {
+            // Do not inherit server settings from the caller's environment.
+            if name.to_string_lossy().starts_with("OTTLA_") {
+                command.env_remove(name);
+            }
         }
+        command.envs(self.product.variables.clone()).envs(node.variables.lock().clone());
+        command
     }
 
     /// Gives each node its own rack from its next start on. A leader redirects a Kafka consumer
@@ -278,8 +280,9 @@ impl Cluster {
         let node = self.node(id);
         fs::create_dir_all(&node.site.data)?;
         fs::write(node.site.data.with_file_name(SECRET_FILE), CLUSTER_SECRET)?;
-        let launch = self.launch_spec(node, id);
-        node.server.lock().await.start(&launch)
+        let log = File::options().create(true).append(true).open(&node.site.log)?;
+        let command = self.command(node, id);
+        node.server.lock().await.start(command, log, node.site.namespace.as_ref())
     }
 
     /// Kills a node with SIGKILL. Does nothing if it is not running.
@@ -289,12 +292,12 @@ impl Cluster {
 
     /// Pauses a node with SIGSTOP.
     pub async fn pause(&self, id: u8) -> io::Result<()> {
-        self.node(id).server.lock().await.pause()
+        self.node(id).server.lock().await.set_paused(true)
     }
 
     /// Resumes a paused node with SIGCONT.
     pub async fn resume(&self, id: u8) -> io::Result<()> {
-        self.node(id).server.lock().await.resume()
+        self.node(id).server.lock().await.set_paused(false)
     }
 
     /// Shuts a node down gracefully with SIGTERM. Fails unless it exits successfully.
@@ -365,9 +368,7 @@ impl Cluster {
                 ProcessState::Ended(status) => format!("exited with {status}"),
                 ProcessState::None => "has exited".to_owned(),
             };
-            let text = self.log_text(id);
-            let lines: Vec<&str> = text.lines().collect();
-            let tail = lines.get(lines.len().saturating_sub(LOG_TAIL_LINES)..).unwrap_or_default();
+            let tail = log_tail(&self.node(id).site.log, LOG_TAIL_LINES).unwrap_or_default();
             return Some(format!("{} {state}; last log lines:\n{}", name_of(id), tail.join("\n")));
         }
         None
@@ -455,7 +456,7 @@ fn init_security(product: &ServerUnderTest, nodes: &[Node]) -> io::Result<Securi
     if dir.exists() {
         fs::remove_dir_all(&dir)?;
     }
-    let mut command = std::process::Command::new(&product.binary);
+    let mut command = Command::new(&product.binary);
     command.args(["--quiet", "security", "init"]).arg(&dir);
     for Node { site, .. } in nodes {
         let hosts = format!("{}+{}", site.http.ip(), site.admin.ip());

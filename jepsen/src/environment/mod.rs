@@ -18,32 +18,30 @@ pub mod links;
 mod namespace;
 mod proxy;
 mod server;
-mod socket_owner;
 mod switch;
 pub mod tool;
 mod volume;
 
-use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use testbed::{Port, Proxy, Reservations};
 use tokio::runtime::Runtime;
-use tokio::task::JoinSet;
 
 pub use injector::{Injector, SyscallFault};
 pub use janitor::{Janitor, Resource};
 pub use links::{Host, Layer, Links, NODES_MAX, Traffic};
 pub use namespace::Namespace;
-pub use server::{Launch, ProcessState, Server};
+pub use server::{ProcessState, Server};
 pub use switch::{Switch, address_of};
 pub use volume::{Contents, Volume};
 
-use proxy::{NodeProcessIds, Proxy, SourceIdentification};
+use proxy::{NodeProcessIds, SourceIdentification};
 
 /// The HTTP port of every node in the namespaces environment.
 const HTTP_PORT: u16 = 8080;
@@ -118,6 +116,27 @@ pub struct Site {
     pub volume: Option<Volume>,
 }
 
+impl Site {
+    /// Returns a site in a plain directory, which others reach at the addresses that it binds.
+    fn direct(plan: &Plan, id: u8, [http, peer, kafka]: [SocketAddr; 3]) -> Self {
+        let name = if id == GUEST_FIRST { "guest".to_owned() } else { Host::Node(id).to_string() };
+        Self {
+            id,
+            http_bind: http,
+            peer_bind: peer,
+            kafka_bind: kafka,
+            http,
+            kafka,
+            peer,
+            admin: http,
+            data: plan.dir.join(&name).join("data"),
+            log: plan.logs.join(format!("{name}.log")),
+            namespace: None,
+            volume: None,
+        }
+    }
+}
+
 /// The network and disks that a cluster runs on.
 pub struct Environment {
     /// The kind of environment.
@@ -132,8 +151,8 @@ pub struct Environment {
     pub janitor: Arc<Janitor>,
     node_pids: NodeProcessIds,
     clients: Option<Namespace>,
-    /// The proxy listeners of the loopback environment, held until `open_listeners` starts them.
-    listeners: Mutex<Vec<(TcpListener, SourceIdentification, Host, SocketAddr)>>,
+    /// Keeps other programs from taking a port of the loopback environment.
+    ports: Reservations,
     seed: u64,
     switch: Option<Switch>,
 }
@@ -156,7 +175,7 @@ impl Environment {
             janitor,
             node_pids: Arc::default(),
             clients: None,
-            listeners: Mutex::default(),
+            ports: Reservations::default(),
             seed: plan.seed,
             switch: None,
         };
@@ -179,83 +198,32 @@ impl Environment {
             devices.push((vec![host], device));
             let volume =
                 Volume::create(&plan.dir, &host.to_string(), plan.volume_bytes, &self.janitor)?;
-            let http = socket_addr(address, HTTP_PORT);
-            let peer = socket_addr(address, PEER_PORT);
-            let kafka = socket_addr(address, KAFKA_PORT);
             self.sites.push(Site {
-                id,
-                http_bind: http,
-                peer_bind: peer,
-                kafka_bind: kafka,
-                http,
-                kafka,
-                peer,
-                admin: http,
                 data: volume.path().join("data"),
-                log: plan.logs.join(format!("{host}.log")),
                 namespace: Some(namespace),
                 volume: Some(volume),
+                ..Site::direct(plan, id, fixed_addresses(host))
             });
         }
         let client_addresses = [address_of(Host::Clients), address_of(Host::Admin)];
         let (clients, device) =
             Namespace::create(&name("clients"), &client_addresses, &self.janitor)?;
         devices.push((vec![Host::Clients, Host::Admin], device));
-        let binds = [HTTP_PORT, PEER_PORT, KAFKA_PORT]
-            .map(|port| socket_addr(address_of(Host::Admin), port));
-        self.guest = Some(guest_site(plan, binds, Some(clients.clone())));
+        // A guest shares the admin client's host.
+        let guest = Site::direct(plan, GUEST_FIRST, fixed_addresses(Host::Admin));
+        self.guest = Some(Site { namespace: Some(clients.clone()), ..guest });
         self.clients = Some(clients);
         self.switch = Some(Switch::start(Arc::clone(&self.links), devices, plan.seed)?);
         Ok(())
     }
 
     fn set_up_loopback(&mut self, plan: &Plan) -> io::Result<()> {
-        // Keep all ports bound until all are chosen, so that they are distinct.
-        let reserved = free_ports(usize::from(plan.nodes) * 3 + 3)?;
-        let mut reserved = reserved.iter();
-        let mut listeners = Vec::new();
+        let mut next = || self.ports.reserve_unlocked();
         for id in 1..=plan.nodes {
-            let host = Host::Node(id);
-            let mut next = || {
-                let listener = reserved
-                    .next()
-                    .ok_or_else(|| io::Error::other("too few ports for the nodes"))?;
-                listener.local_addr()
-            };
-            let http_bind = next()?;
-            let peer_bind = next()?;
-            let kafka_bind = next()?;
-            let mut listener_for = |source: SourceIdentification, target: SocketAddr| {
-                let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-                let address = listener.local_addr()?;
-                listeners.push((listener, source, host, target));
-                io::Result::Ok(address)
-            };
-            self.sites.push(Site {
-                id,
-                http_bind,
-                peer_bind,
-                kafka_bind,
-                http: listener_for(SourceIdentification::Fixed(Host::Clients), http_bind)?,
-                kafka: listener_for(SourceIdentification::Fixed(Host::Clients), kafka_bind)?,
-                peer: listener_for(
-                    SourceIdentification::Node(Arc::clone(&self.node_pids)),
-                    peer_bind,
-                )?,
-                admin: http_bind,
-                data: plan.dir.join(host.to_string()).join("data"),
-                log: plan.logs.join(format!("{host}.log")),
-                namespace: None,
-                volume: None,
-            });
+            let site = Site::direct(plan, id, [next()?, next()?, next()?]);
+            self.sites.push(Site { http: next()?, kafka: next()?, peer: next()?, ..site });
         }
-        self.listeners = Mutex::new(listeners);
-        let mut next = || {
-            let listener =
-                reserved.next().ok_or_else(|| io::Error::other("no port for the guest"))?;
-            listener.local_addr()
-        };
-        self.guest = Some(guest_site(plan, [next()?, next()?, next()?], None));
+        self.guest = Some(Site::direct(plan, GUEST_FIRST, [next()?, next()?, next()?]));
         Ok(())
     }
 
@@ -273,19 +241,26 @@ impl Environment {
         builder.build()
     }
 
-    /// Starts the proxies of the loopback environment. They stop when the returned tasks are
-    /// dropped.
-    pub fn open_listeners(&self) -> io::Result<JoinSet<()>> {
-        let mut tasks = JoinSet::new();
-        let mut listeners = self.listeners.lock();
-        for (number, (listener, source, to, target)) in (1..).zip(listeners.drain(..)) {
-            listener.set_nonblocking(true)?;
-            let listener = tokio::net::TcpListener::from_std(listener)?;
-            let links = Arc::clone(&self.links);
-            let seed = self.seed ^ number;
-            tasks.spawn(Proxy { listener, source, to, target, links, seed }.serve());
+    /// Starts a proxy for each address of a site that the node does not bind itself.
+    pub fn start_proxies(&self) -> io::Result<Vec<Proxy>> {
+        let clients = SourceIdentification::Fixed(Host::Clients);
+        let nodes = SourceIdentification::Node(Arc::clone(&self.node_pids));
+        let routes = self.sites.iter().flat_map(|site| {
+            let to = Host::Node(site.id);
+            [
+                (site.http, &clients, (to, site.http_bind)),
+                (site.kafka, &clients, (to, site.kafka_bind)),
+                (site.peer, &nodes, (to, site.peer_bind)),
+            ]
+        });
+        let mut proxies = Vec::new();
+        for (number, (address, source, target)) in (1..).zip(routes) {
+            if address != target.1 {
+                let (port, links) = (Port::bind(address)?, Arc::clone(&self.links));
+                proxies.push(proxy::start(port, source.clone(), target, links, self.seed ^ number));
+            }
         }
-        Ok(tasks)
+        Ok(proxies)
     }
 
     /// Returns a process handle for a node, without starting it.
@@ -312,36 +287,7 @@ impl Environment {
     }
 }
 
-/// Returns the site for a guest node, which shares the admin client's host.
-fn guest_site(plan: &Plan, binds: [SocketAddr; 3], namespace: Option<Namespace>) -> Site {
-    let [http, peer, kafka] = binds;
-    Site {
-        id: GUEST_FIRST,
-        http_bind: http,
-        peer_bind: peer,
-        kafka_bind: kafka,
-        http,
-        kafka,
-        peer,
-        admin: http,
-        data: plan.dir.join("guest").join("data"),
-        log: plan.logs.join("guest.log"),
-        namespace,
-        volume: None,
-    }
-}
-
-fn socket_addr(address: Ipv4Addr, port: u16) -> SocketAddr {
-    SocketAddr::from((address, port))
-}
-
-/// Binds `count` free ports for the nodes. They are below the ephemeral range, so that an outgoing
-/// connection cannot take a port while its node is down. Proxies keep their ports bound and need no
-/// such protection.
-fn free_ports(count: usize) -> io::Result<Vec<TcpListener>> {
-    let first_port = rand::random_range(10_240..20_000_u16);
-    let bound =
-        (first_port..32_768).filter_map(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok());
-    let bound: Vec<TcpListener> = bound.take(count).collect();
-    if bound.len() < count { Err(io::Error::other("no free port")) } else { Ok(bound) }
+/// Returns the HTTP, peer and Kafka addresses of a host in the namespaces environment.
+fn fixed_addresses(host: Host) -> [SocketAddr; 3] {
+    [HTTP_PORT, PEER_PORT, KAFKA_PORT].map(|port| (address_of(host), port).into())
 }

@@ -1,15 +1,13 @@
-//! Controls a node's process: start, kill, pause, resume and graceful shutdown.
+//! A node's successive processes, each of which is known to the janitor and the proxies.
 
-use std::fs::OpenOptions;
+use std::fs::File;
 use std::io;
-use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
-use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
-use tokio::time::sleep;
+use rustix::process::Signal;
+use testbed::Process;
 
 use super::janitor::{Janitor, Resource, process_start_time};
 use super::links::Host;
@@ -17,25 +15,8 @@ use super::namespace::Namespace;
 use super::proxy::NodeProcessIds;
 use crate::timeouts::ScaledDeadline;
 
-/// The polling interval while waiting for a process to exit.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long to wait for a killed process to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// The parameters for starting a node.
-#[derive(Clone, Debug)]
-pub struct Launch {
-    /// The server binary.
-    pub program: PathBuf,
-    /// The command-line arguments.
-    pub arguments: Vec<String>,
-    /// Additional environment variables.
-    pub variables: Vec<(String, String)>,
-    /// The network namespace to run in, if any.
-    pub namespace: Option<Namespace>,
-    /// The file that standard output and standard error are appended to.
-    pub log: PathBuf,
-}
 
 /// A handle to a node's process, which may or may not be running.
 #[derive(Debug)]
@@ -49,12 +30,9 @@ pub struct Server {
 
 #[derive(Debug)]
 struct ServerProcess {
-    child: Child,
+    process: Process,
     resource: Resource,
-    paused: bool,
-    /// The node's standard input. The node exits when it is closed.
-    #[expect(dead_code, reason = "only held to keep the pipe open")]
-    pipe: Option<ChildStdin>,
+    is_paused: bool,
 }
 
 /// The state of a node's process.
@@ -75,73 +53,49 @@ impl Server {
         Self { host, running: None, janitor, node_pids }
     }
 
-    /// Starts the process.
-    pub fn start(&mut self, launch: &Launch) -> io::Result<()> {
+    /// Starts the process, inside `namespace` if there is one.
+    pub fn start(
+        &mut self,
+        command: Command,
+        log: File,
+        namespace: Option<&Namespace>,
+    ) -> io::Result<()> {
         if self.running.is_some() {
             return Err(io::Error::other(format!("{} is already running", self.host)));
         }
-        let log = OpenOptions::new().create(true).append(true).open(&launch.log)?;
-        let mut command = Command::new(&launch.program);
-        for (name, _) in std::env::vars_os() {
-            // Do not inherit server settings from the caller's environment.
-            if name.to_string_lossy().starts_with("OTTLA_") {
-                command.env_remove(name);
-            }
-        }
-        command
-            .args(&launch.arguments)
-            .envs(launch.variables.iter().map(|(name, value)| (name, value)))
-            .env("NO_COLOR", "1")
-            .stdin(Stdio::piped())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .process_group(0);
-        let mut child = match &launch.namespace {
-            Some(namespace) => namespace.run_inside(|| command.spawn())??,
-            None => command.spawn()?,
+        let process = match namespace {
+            Some(namespace) => namespace.run_inside(|| Process::spawn(command, log))??,
+            None => Process::spawn(command, log)?,
         };
-        let resource =
-            Resource::Process(child.id(), process_start_time(child.id()).unwrap_or_default());
+        let pid = process.id();
+        let resource = Resource::Process(pid, process_start_time(pid).unwrap_or_default());
         self.janitor.register(resource.clone())?;
-        let pipe = child.stdin.take();
-        self.node_pids.lock().insert(self.host, child.id());
-        self.running = Some(ServerProcess { child, resource, paused: false, pipe });
+        self.node_pids.lock().insert(self.host, pid);
+        self.running = Some(ServerProcess { process, resource, is_paused: false });
         Ok(())
     }
 
     /// Returns the process id, if there is a process.
     pub fn process(&self) -> Option<u32> {
-        self.running.as_ref().map(|running| running.child.id())
+        self.running.as_ref().map(|running| running.process.id())
     }
 
     /// Returns the current state of the process.
     pub fn state(&mut self) -> io::Result<ProcessState> {
         let Some(running) = &mut self.running else { return Ok(ProcessState::None) };
-        if let Some(status) = running.child.try_wait()? {
+        if let Some(status) = running.process.try_wait()? {
             self.forget()?;
             return Ok(ProcessState::Ended(status));
         }
-        Ok(if running.paused { ProcessState::Paused } else { ProcessState::Runs })
+        Ok(if running.is_paused { ProcessState::Paused } else { ProcessState::Runs })
     }
 
-    /// Pauses the process with SIGSTOP. Its connections stay open.
-    pub fn pause(&mut self) -> io::Result<()> {
-        self.signal(Signal::STOP)?;
-        self.mark_paused(true);
+    /// Pauses the process with SIGSTOP, or resumes it. Its connections stay open.
+    pub fn set_paused(&mut self, is_paused: bool) -> io::Result<()> {
+        let running = self.running()?;
+        running.process.signal(if is_paused { Signal::STOP } else { Signal::CONT });
+        running.is_paused = is_paused;
         Ok(())
-    }
-
-    /// Resumes the process with SIGCONT.
-    pub fn resume(&mut self) -> io::Result<()> {
-        self.signal(Signal::CONT)?;
-        self.mark_paused(false);
-        Ok(())
-    }
-
-    fn mark_paused(&mut self, paused: bool) {
-        if let Some(running) = &mut self.running {
-            running.paused = paused;
-        }
     }
 
     /// Sends SIGKILL and waits for the process to exit. Does nothing if there is no process.
@@ -149,40 +103,31 @@ impl Server {
         if self.running.is_none() {
             return Ok(());
         }
-        self.signal(Signal::KILL)?;
+        self.running()?.process.signal(Signal::KILL);
         self.wait_exit(KILL_TIMEOUT).await.map(drop)
     }
 
     /// Sends SIGTERM, waits for the process to exit, and returns its exit status.
     pub async fn terminate(&mut self, timeout: Duration) -> io::Result<ExitStatus> {
-        self.signal(Signal::TERM)?;
+        self.running()?.process.signal(Signal::TERM);
         self.wait_exit(timeout).await
     }
 
     /// Waits for the process to exit, and returns its exit status.
     pub async fn wait_exit(&mut self, timeout: Duration) -> io::Result<ExitStatus> {
-        let mut deadline = ScaledDeadline::after(timeout);
-        loop {
-            match self.state()? {
-                ProcessState::Ended(status) => return Ok(status),
-                ProcessState::None => {
-                    return Err(io::Error::other(format!("{} has no process", self.host)));
-                }
-                ProcessState::Runs | ProcessState::Paused if deadline.is_expired() => {
-                    let message = format!("{} did not exit within {timeout:?}", self.host);
-                    return Err(io::Error::new(io::ErrorKind::TimedOut, message));
-                }
-                ProcessState::Runs | ProcessState::Paused => sleep(POLL_INTERVAL).await,
-            }
-        }
+        let exit = self.running()?.process.wait();
+        let Some(status) = ScaledDeadline::after(timeout).within(exit).await.transpose()? else {
+            let message = format!("{} did not exit within {timeout:?}", self.host);
+            return Err(io::Error::new(io::ErrorKind::TimedOut, message));
+        };
+        self.forget()?;
+        Ok(status)
     }
 
-    fn signal(&self, signal: Signal) -> io::Result<()> {
-        let running = self.running.as_ref();
-        let running =
-            running.ok_or_else(|| io::Error::other(format!("{} is not running", self.host)))?;
-        kill_process(Pid::from_child(&running.child), signal)?;
-        Ok(())
+    fn running(&mut self) -> io::Result<&mut ServerProcess> {
+        self.running
+            .as_mut()
+            .ok_or_else(|| io::Error::other(format!("{} is not running", self.host)))
     }
 
     fn forget(&mut self) -> io::Result<()> {

@@ -184,7 +184,7 @@ async fn run_in(
     mut environment: Environment,
     script: Script,
 ) -> io::Result<RunOutcome> {
-    let _listeners = environment.open_listeners()?;
+    let _proxies = environment.start_proxies()?;
     let source = environment.source(Host::Clients);
     let mut cluster = Cluster::prepare(&mut environment, server_under_test(settings))?;
     cluster.has_zones = script == Script::Unattended;
