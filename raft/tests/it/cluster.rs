@@ -316,7 +316,7 @@ async fn deposed_leader_reports_accurate_proposal_outcomes() {
     // Use a lease long enough not to expire before the first proposal on a busy machine.
     cluster.timing.election_min = Duration::from_secs(2);
     cluster.timing.election_max = Duration::from_secs(4);
-    cluster.add_proxies().await;
+    cluster.add_proxies();
     cluster.start_all().await;
     cluster.open(1, FlushPolicy::Always).await;
     let mut outcomes = Vec::new();
@@ -412,7 +412,7 @@ async fn heartbeats_reach_every_one_of_hundreds_of_groups() {
 async fn unresponsive_leader_fails_over_before_the_openraft_timeout() {
     let mut cluster = Cluster::new(3);
     cluster.timing.election_max = Duration::from_hours(1);
-    cluster.add_proxies().await;
+    cluster.add_proxies();
     cluster.start_all().await;
     cluster.open(1, FlushPolicy::Always).await;
     cluster.produce(1, &["before"]).await;

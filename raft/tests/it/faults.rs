@@ -294,7 +294,7 @@ async fn proposal_outcomes_are_accurate_under_random_faults() {
     let seed = std::env::var("OTTLA_TEST_SEED").map_or(1, |seed| seed.parse().unwrap());
     let mut rng = StdRng::seed_from_u64(seed);
     let mut cluster = Cluster::new(3);
-    cluster.add_proxies().await;
+    cluster.add_proxies();
     cluster.start_all().await;
     cluster.open(1, FlushPolicy::Always).await;
     cluster.leader(1).await;

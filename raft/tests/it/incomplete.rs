@@ -103,7 +103,7 @@ async fn check_catch_up(engine: EngineKind) {
     let mut cluster = Cluster::new(4);
     cluster.engine = engine;
     // The delay gives a purge time to run between two requests.
-    cluster.add_delaying_proxies(Duration::from_millis(10)).await;
+    cluster.add_delaying_proxies(Duration::from_millis(10));
     let values = fill(&mut cluster, LARGE_RECORD_BYTES).await;
     cluster.kill(restarted).await;
     repack(&cluster, &[first, second]).await;

@@ -41,7 +41,7 @@ fn total(cluster: &Cluster, counter: fn(PipelineCounters) -> u64) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pipelined_appends_reach_every_follower_in_order() {
     let mut cluster = Cluster::new(3);
-    cluster.add_delaying_proxies(DELAY).await;
+    cluster.add_delaying_proxies(DELAY);
     cluster.start_all().await;
     cluster.open(1, FlushPolicy::Always).await;
     cluster.wait_replicated(1).await;

@@ -49,7 +49,7 @@ async fn commands_name_the_transaction_that_limits_their_answer() {
         let log = tempfile::NamedTempFile::new().unwrap();
         let mut command = site.command(line);
         command.stdout(std::process::Stdio::null()).stderr(log.reopen().unwrap());
-        (crate::copies::site::BackgroundCommand(command.spawn().unwrap()), log)
+        (crate::copies::site::BackgroundCommand(command.spawn().unwrap().into()), log)
     });
     for (_follower, log) in followers {
         eventually("a follower names the transaction", async || {

@@ -4,9 +4,7 @@ use super::selection::{produce_lines, run_failing, single_node, sorted_lines, wo
 use crate::harness::DEADLINE;
 use client::{Client, PartitionId, SearchEvent, SearchFilter, TopicName};
 use serde_json::json;
-use std::io::{Read as _, Write as _};
-use std::net::{Shutdown, TcpListener, TcpStream};
-use std::thread;
+use testbed::{Fault, Link};
 
 #[test]
 fn a_search_prints_the_matching_records_and_exits_like_grep() {
@@ -65,27 +63,6 @@ fn a_search_prints_the_matching_records_and_exits_like_grep() {
     }
 }
 
-/// Starts a proxy for `broker` that closes each connection after `bytes` bytes of responses.
-/// Returns its address.
-fn start_truncating_proxy(broker: String, bytes: u64) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    thread::spawn(move || {
-        for client in listener.incoming() {
-            let mut client = client.unwrap();
-            let server = TcpStream::connect(&broker).unwrap();
-            let mut from = client.try_clone().unwrap();
-            let mut to = server.try_clone().unwrap();
-            thread::spawn(move || std::io::copy(&mut from, &mut to));
-            thread::spawn(move || {
-                drop(std::io::copy(&mut (&server).take(bytes), &mut client).and(client.flush()));
-                drop((client.shutdown(Shutdown::Both), server.shutdown(Shutdown::Both)));
-            });
-        }
-    });
-    address
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_search_returns_each_match_once_across_responses() {
     // More matches than one response holds.
@@ -97,8 +74,8 @@ async fn a_search_returns_each_match_once_across_responses() {
     let printed = demo.stdout_of(&words("search t hit -f %o\\n"));
     assert!(printed.lines().map(|line| line.parse::<u64>().unwrap()).eq(expected.iter().copied()));
 
-    let proxy = start_truncating_proxy(demo.servers.clone(), 200_000);
-    let client = Client::new(&[proxy], DEADLINE);
+    let proxy = Link::start(&demo.servers, Fault::CutAfter(200_000)).unwrap();
+    let client = Client::new(&[proxy.address()], DEADLINE);
     let filter = SearchFilter { contains: Some("hit".into()), ..SearchFilter::default() };
     let topic = TopicName::new("t").unwrap();
     let mut search = client.search(&topic, filter, [(PartitionId(0), 0..2 * MATCHES)]);

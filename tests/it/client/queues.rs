@@ -1,7 +1,6 @@
 //! Queues in the client library: single calls, lost responses, and the worker.
 
 use crate::copies::site::Site;
-use crate::harness::proxy::Proxy;
 use crate::harness::{DEADLINE, eventually};
 use client::api::{QueueCounts, ReceiptStatus};
 use client::queue::{Decision, Job, Queue, QueueSpec, QueueStart, Receive, Redrive};
@@ -10,6 +9,7 @@ use protocol::ErrorKind;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
+use testbed::{Fault, Link};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -76,8 +76,8 @@ async fn a_record_is_released_rejected_redriven_and_acknowledged() {
 async fn an_acknowledgement_is_retried_until_its_outcome_is_known() {
     let (site, _, queue) = start_with_declared_queue(1, "a=1").await;
     let receipts = [next_job(&queue).await.receipt];
-    let proxy = Proxy::dropping_responses(site.address()).await;
-    let client = Client::new(std::slice::from_ref(&proxy.address), DEADLINE);
+    let proxy = Link::start(site.address(), Fault::CutAfter(0)).unwrap();
+    let client = Client::new(&[proxy.address()], DEADLINE);
     let proxied = client.queue(queue.name());
     let (statuses, ()) = tokio::join!(proxied.ack(&receipts), async {
         wait_for_counts(&queue, |counts| counts.acknowledged_total == 1).await;
@@ -89,8 +89,8 @@ async fn an_acknowledgement_is_retried_until_its_outcome_is_known() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_retry_does_not_deny_that_a_decision_took_effect() {
     let (site, _, queue) = start_with_declared_queue(1, "a=1").await;
-    let proxy = Proxy::dropping_responses(site.address()).await;
-    let servers = [proxy.address.clone(), site.address().to_owned()];
+    let proxy = Link::start(site.address(), Fault::CutAfter(0)).unwrap();
+    let servers = [proxy.address(), site.address().to_owned()];
     // Each new client loses its first response, and then turns to the node itself.
     let retrying =
         || Client::new(&servers, DEADLINE).with_probe_timeout(DEADLINE).queue(queue.name());

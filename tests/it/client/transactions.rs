@@ -3,7 +3,6 @@
 
 use crate::harness::embedded::{Cluster, DEADLINE};
 use crate::harness::eventually;
-use crate::harness::proxy::Proxy;
 use client::consumer::{AutoOffsetReset, Record, StartPosition};
 use client::producer::NewRecord;
 use client::{
@@ -12,6 +11,7 @@ use client::{
 };
 use serde_json::json;
 use std::time::Duration;
+use testbed::{Fault, Link};
 use tokio::time::timeout;
 
 const POLL_TIMEOUT: Duration = Duration::from_millis(50);
@@ -96,11 +96,11 @@ async fn a_transaction_preserves_its_records_and_writes_all_or_none_of_them() {
 async fn a_transaction_whose_response_is_lost_commits_once() {
     let (cluster, client) = start_with_two_topics().await;
     let address = cluster.address(0).to_string();
-    let proxy = Proxy::dropping_responses(&address).await;
-    let failing_over = Client::new(&[proxy.address.clone(), address], DEADLINE);
+    let proxy = Link::start(&address, Fault::CutAfter(0)).unwrap();
+    let failing_over = Client::new(&[proxy.address(), address], DEADLINE);
     assert!(write_to_both(&failing_over, "first", "1").commit().await.unwrap().duplicate);
 
-    let cut_off = Client::new(std::slice::from_ref(&proxy.address), Duration::from_secs(1));
+    let cut_off = Client::new(&[proxy.address()], Duration::from_secs(1));
     let error = write_to_both(&cut_off, "second", "2").commit().await.unwrap_err();
     assert!(error.may_have_succeeded(), "{error:?}");
     write_to_both(&client, "second", "2").commit().await.unwrap();

@@ -1,7 +1,6 @@
 //! Idempotent producers against real processes, with lost responses, kills and purges. Every record
 //! must be in the log exactly once and in order, and the producer must learn its offset.
 
-use crate::harness::proxy::Proxy;
 use crate::harness::{Cluster, Options, eventually, on_engines};
 use futures::future::join_all;
 use serde_json::{Value, json};
@@ -9,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
+use testbed::{Fault, Link};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
@@ -28,7 +28,7 @@ const DROP_RESPONSE_EVERY: u32 = 3;
 struct SharedState {
     client: reqwest::Client,
     nodes: Vec<String>,
-    proxies: Vec<Proxy>,
+    proxies: Vec<Link>,
     stop: AtomicBool,
     acked_batches: AtomicUsize,
     duplicates: AtomicUsize,
@@ -45,11 +45,14 @@ struct Producers {
 }
 
 impl Producers {
-    async fn start(cluster: &Cluster, topic: &'static str, partitions: u32) -> Self {
+    fn start(cluster: &Cluster, topic: &'static str, partitions: u32) -> Self {
         let nodes: Vec<String> = cluster.http_addresses();
         let shared = Arc::new(SharedState {
             client: cluster.client.clone(),
-            proxies: join_all(nodes.iter().map(|node| Proxy::dropping_responses(node))).await,
+            proxies: nodes
+                .iter()
+                .map(|node| Link::start(node, Fault::CutAfter(0)).unwrap())
+                .collect(),
             nodes,
             stop: AtomicBool::new(false),
             acked_batches: AtomicUsize::new(0),
@@ -175,7 +178,7 @@ impl PendingBatch<'_> {
             );
             let is_first = attempt == self.batch as usize;
             let node = if is_first && self.batch.is_multiple_of(DROP_RESPONSE_EVERY) {
-                &shared.proxies[attempt % shared.proxies.len()].address
+                &shared.proxies[attempt % shared.proxies.len()].address()
             } else {
                 &shared.nodes[attempt % shared.nodes.len()]
             };
@@ -222,7 +225,7 @@ impl PendingBatch<'_> {
 async fn lost_responses_and_leader_kills_cause_no_duplicates(engine: &'static str) {
     let mut cluster = Cluster::start(Options::three(engine)).await;
     cluster.create_topic("kills", 2, json!({})).await;
-    let producers = Producers::start(&cluster, "kills", 2).await;
+    let producers = Producers::start(&cluster, "kills", 2);
     for partition in [0, 1, 0] {
         producers.wait_for_acks(50).await;
         let leader = cluster.leader("kills", partition).await;
@@ -240,7 +243,7 @@ async fn lost_responses_and_whole_cluster_kills_cause_no_duplicates(engine: &'st
     let options = Options::three(engine).with_flag("--segment-bytes", 65_536);
     let mut cluster = Cluster::start(options).await;
     cluster.create_topic("all", 2, json!({})).await;
-    let producers = Producers::start(&cluster, "all", 2).await;
+    let producers = Producers::start(&cluster, "all", 2);
     for _ in 0..2 {
         producers.wait_for_acks(200).await;
         for node in 0..3 {

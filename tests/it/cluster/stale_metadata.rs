@@ -2,31 +2,8 @@
 
 use crate::harness::embedded::{Cluster, eventually, stable_leaders};
 use crate::harness::http::send;
-use crate::harness::proxy::Proxy;
 use serde_json::{Value, json};
-use tokio::io::copy_bidirectional;
-use tokio::sync::watch;
-
-/// Returns a switch for each node, which cuts the connections that its peers open to it.
-async fn install_switches(cluster: &mut Cluster) -> Vec<watch::Sender<bool>> {
-    let mut switches = Vec::new();
-    for node in 0..cluster.configs.len() {
-        let (switch, is_cut) = watch::channel(false);
-        switches.push(switch);
-        let forward = move |mut client, mut server| {
-            let mut is_cut = is_cut.clone();
-            async move {
-                tokio::select! {
-                    biased;
-                    _ = is_cut.wait_for(|is_cut| *is_cut) => {}
-                    _ = copy_bidirectional(&mut client, &mut server) => {}
-                }
-            }
-        };
-        cluster.route_peers(node, Proxy::start(&cluster.configs[node].peer, forward).await);
-    }
-    switches
-}
+use testbed::Fault;
 
 async fn produce(cluster: &Cluster, node: usize, path: &str) -> (u16, Value) {
     let line = format!("POST /v1/topics/{path}/records?timeout_ms=3000");
@@ -45,7 +22,7 @@ async fn produce_until(cluster: &Cluster, node: usize, path: &str, expected: u16
 #[tokio::test]
 async fn a_retry_through_a_node_with_stale_metadata_is_not_reported_as_not_appended() {
     let mut cluster = Cluster::prepare(4, stable_leaders);
-    let switches = install_switches(&mut cluster).await;
+    let links = cluster.link_peers();
     for node in 0..4 {
         cluster.start_node(node).await;
     }
@@ -56,7 +33,7 @@ async fn a_retry_through_a_node_with_stale_metadata_is_not_reported_as_not_appen
     }
     let controller = client.json("/v1/cluster").await["controller"].clone();
     let (fresh, stale) = (0, if controller == 4 { 2 } else { 3 });
-    switches[stale].send_replace(true);
+    links[stale].set(Fault::Cut);
 
     client.call("PATCH /v1/topics/grown", &json!({"partitions": 2})).await;
     client.call("DELETE /v1/topics/replaced", &Value::Null).await;
@@ -70,7 +47,7 @@ async fn a_retry_through_a_node_with_stale_metadata_is_not_reported_as_not_appen
         assert!(error["outcome"] == "unknown" && error["retriable"] == true, "{path}: {error}");
     }
 
-    switches[stale].send_replace(false);
+    links[stale].set(Fault::None);
     for path in paths {
         let body = produce_until(&cluster, stale, path, 200).await;
         assert_eq!(body["offsets"][0]["duplicate"], true, "{path}: {body}");

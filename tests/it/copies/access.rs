@@ -242,7 +242,7 @@ async fn a_mirror_that_cannot_see_everything_fails_and_is_not_promoted() {
     change_denial(&source, "add", "all", "group", "g").await;
     assert_refused("mirror promote --from source", "consumer group").await;
     let mut mirror = command("mirror --from source");
-    let mirror = BackgroundCommand(mirror.stdout(Stdio::null()).spawn().unwrap());
+    let mirror = BackgroundCommand(mirror.stdout(Stdio::null()).spawn().unwrap().into());
     eventually("the status shows the hidden group", async || {
         let status = target.send_as_admin("GET /v1/mirrors", Value::Null).await;
         let is_failing = |view: &Value| {
@@ -298,7 +298,7 @@ async fn a_mirror_follows_users_acls_and_quotas_including_their_removal() {
     let admin = target.security_dir.join("admin.password");
     let line = "mirror --from source --include users,acls,quotas";
     let mut mirror = command_as(&target, &admin, home.path(), line);
-    let mirror = BackgroundCommand(mirror.stdout(Stdio::null()).spawn().unwrap());
+    let mirror = BackgroundCommand(mirror.stdout(Stdio::null()).spawn().unwrap().into());
 
     let wait_for_counts = async |expected: [usize; 3]| {
         eventually("the target has the source's entries", async || {

@@ -4,10 +4,9 @@
 use super::site::{Site, backup_dir};
 use crate::harness::cli::run_at;
 use crate::harness::eventually;
-use crate::harness::proxy::Proxy;
 use serde_json::{Value, json};
-use tokio::io::{self, AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use std::time::Instant;
+use testbed::{Direct, Proxy, Wire, forward};
 use tokio_util::sync::CancellationToken;
 
 async fn finish(site: &Site, offset: u64) {
@@ -57,29 +56,25 @@ async fn a_restored_queue_resumes_at_its_first_unfinished_record() {
     target.receive_offset(1).await;
 }
 
-/// Forwards a connection. A request for the statuses of `q` sets `held`, and waits for `released`.
-async fn hold_status_request(
-    mut client: TcpStream,
-    mut server: TcpStream,
+/// Starts a proxy for `target` whose requests pass through `wire`.
+fn intercept(target: &str, wire: impl Wire + Clone + Send + 'static) -> Proxy {
+    Proxy::start(target, |client, server| forward(client, server, wire, Direct)).unwrap()
+}
+
+/// A request for the statuses of `q` sets `held`, and waits for `released`.
+#[derive(Clone, Default)]
+struct HoldStatuses {
     held: CancellationToken,
     released: CancellationToken,
-) -> io::Result<()> {
-    let (mut client_reader, mut client_writer) = client.split();
-    let (mut server_reader, mut server_writer) = server.split();
-    let requests = async {
-        let mut buf = vec![0; 64 << 10];
-        while let count @ 1.. = client_reader.read(&mut buf).await? {
-            if buf[..count].starts_with(b"GET /v1/queues/q/progress ") {
-                held.cancel();
-                released.cancelled().await;
-            }
-            server_writer.write_all(&buf[..count]).await?;
+}
+
+impl Wire for HoldStatuses {
+    async fn admit(&self, chunk: &mut Vec<u8>) -> Instant {
+        if chunk.starts_with(b"GET /v1/queues/q/progress ") {
+            self.held.cancel();
+            self.released.cancelled().await;
         }
-        Ok(())
-    };
-    tokio::select! {
-        end = requests => end,
-        end = io::copy(&mut server_reader, &mut client_writer) => end.map(drop),
+        Instant::now()
     }
 }
 
@@ -92,12 +87,9 @@ async fn a_backup_has_the_progress_of_a_partition_that_fails_over_meanwhile() {
     finish(&source, 1).await;
     source.cluster.wait_until_in_sync("t").await;
     let leader = source.cluster.leader("t", 0).await;
-    let (held, released) = (CancellationToken::new(), CancellationToken::new());
-    let tokens = (held.clone(), released.clone());
-    let forward = move |client, server| {
-        hold_status_request(client, server, tokens.0.clone(), tokens.1.clone())
-    };
-    let proxy = Proxy::start(&source.cluster.nodes[(leader + 1) % 3].http, forward).await;
+    let hold = HoldStatuses::default();
+    let proxy = intercept(&source.cluster.nodes[(leader + 1) % 3].http, hold.clone());
+    let HoldStatuses { held, released } = hold;
     let fail_over = async {
         eventually("the backup asks for the statuses", async || held.is_cancelled().then_some(()))
             .await;
@@ -113,29 +105,19 @@ async fn a_backup_has_the_progress_of_a_partition_that_fails_over_meanwhile() {
     target.receive_offset(2).await;
 }
 
-/// Starts a proxy that makes the requests which start with `GET /v1/queues/q` and `suffix` name an
-/// unknown queue, as `q` is to a node whose metadata lags.
-async fn hide_queue(site: &Site, suffix: &'static str) -> Proxy {
-    const PREFIX: &str = "GET /v1/queues/";
-    Proxy::start(site.address(), move |mut client, mut server| async move {
-        let (mut client_reader, mut client_writer) = client.split();
-        let (mut server_reader, mut server_writer) = server.split();
-        let requests = async {
-            let mut buf = vec![0; 64 << 10];
-            while let count @ 1.. = client_reader.read(&mut buf).await? {
-                if buf[..count].starts_with(format!("{PREFIX}q{suffix}").as_bytes()) {
-                    buf[PREFIX.len()] = b'x';
-                }
-                server_writer.write_all(&buf[..count]).await?;
-            }
-            Ok(())
-        };
-        tokio::select! {
-            end = requests => end,
-            end = io::copy(&mut server_reader, &mut client_writer) => end.map(drop),
+/// Makes the requests that start with `GET /v1/queues/q` and this suffix name an unknown queue, as
+/// `q` is to a node whose metadata lags.
+#[derive(Clone)]
+struct HideQueue(&'static str);
+
+impl Wire for HideQueue {
+    async fn admit(&self, chunk: &mut Vec<u8>) -> Instant {
+        const PREFIX: &str = "GET /v1/queues/";
+        if chunk.starts_with(format!("{PREFIX}q{}", self.0).as_bytes()) {
+            chunk[PREFIX.len()] = b'x';
         }
-    })
-    .await
+        Instant::now()
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -151,7 +133,7 @@ async fn a_backup_and_a_restore_fail_if_they_omit_the_progress_of_a_queue() {
     for (site, command, hidden) in
         [(&source, "create", "/progress/"), (&target, "restore", "/progress ")]
     {
-        let proxy = hide_queue(site, hidden).await;
+        let proxy = intercept(site.address(), HideQueue(hidden));
         let output = run_at(&proxy.address, &["backup", command, &path]).await;
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success(), "{command}: {stderr}");
@@ -170,7 +152,7 @@ async fn a_failover_is_refused_while_the_progress_of_a_queue_cannot_be_copied() 
     source.receive_offset(0).await;
     finish(&source, 1).await;
 
-    let proxy = hide_queue(&source, "/progress ").await;
+    let proxy = intercept(source.address(), HideQueue("/progress "));
     for command in ["mirror --once", "mirror promote"] {
         let output = target.run(&format!("{command} --from {}", proxy.address)).await;
         assert!(output.code != 0 && output.stderr.contains("is not copied"), "{output:?}");

@@ -7,7 +7,7 @@ use crate::harness::{Cluster, Options, eventually};
 use reqwest::StatusCode;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 /// The settings of a topic whose values and tombstones are compacted away within moments.
 pub const COMPACTED: &str = "-c cleanup.policy=compact -c delete.retention.ms=100 \
@@ -29,7 +29,7 @@ pub struct CommandOutput {
 }
 
 /// A command in the background. It is killed when this is dropped.
-pub struct BackgroundCommand(pub Child);
+pub struct BackgroundCommand(pub testbed::Process);
 
 /// The complete observable state of a topic.
 #[derive(Debug, Clone, PartialEq)]
@@ -82,7 +82,7 @@ impl Site {
 
     pub fn spawn(&self, line: &str) -> BackgroundCommand {
         BackgroundCommand(
-            self.command(line).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap(),
+            self.command(line).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap().into(),
         )
     }
 
@@ -289,16 +289,8 @@ impl BackgroundCommand {
     }
 
     pub async fn terminate(mut self) -> Option<i32> {
-        let pid = rustix::process::Pid::from_child(&self.0);
-        rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
+        self.0.signal(rustix::process::Signal::TERM);
         self.wait_for_exit().await
-    }
-}
-
-impl Drop for BackgroundCommand {
-    fn drop(&mut self) {
-        drop(self.0.kill());
-        self.0.wait().unwrap();
     }
 }
 

@@ -7,12 +7,12 @@ use crate::harness::broker::{
 };
 use crate::harness::embedded::late::LateCall;
 use crate::harness::embedded::{Cluster, eventually, header};
-use crate::harness::proxy::PeerProxies;
 use reqwest::{Method, RequestBuilder, Response};
 use serde_json::{Value, json};
 use server_broker::{Freshness, JoinGroup};
 use server_core::error::ErrorKind;
 use std::time::Duration;
+use testbed::{Fault, Link};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -40,14 +40,14 @@ async fn partition_led_elsewhere(cluster: &Cluster, excluded: usize) -> (u32, us
 }
 
 /// Starts three nodes whose responses to each other can be dropped, and creates the topic `t`.
-async fn start_with_proxies() -> (Cluster, PeerProxies) {
+async fn start_with_proxies() -> (Cluster, Vec<Link>) {
     let mut cluster = Cluster::prepare(3, |config| {
         // Use long election timeouts so that a busy machine causes no coordinator failover, which
         // would redeliver uncommitted records.
         config.election_min = Duration::from_secs(3);
         config.election_max = Duration::from_secs(5);
     });
-    let proxies = PeerProxies::install(&mut cluster).await;
+    let proxies = cluster.link_peers();
     for node in 0..3 {
         cluster.start_node(node).await;
     }
@@ -74,11 +74,11 @@ async fn a_poll_with_unconfirmed_delivery_does_not_advance_the_position() {
     let leader_broker = cluster.broker(leader);
     eventually("the fetch waits", async || (leader_broker.metrics().fetches > 0).then_some(()))
         .await;
-    proxies.drop_responses_from(coordinator);
+    proxies[coordinator].set(Fault::LoseResponses);
     produce(cluster.broker(leader), &topic_partition("t", partition), &["a"]).await;
     let error = poll.await.unwrap().unwrap_err();
     assert!(error.row().retriable, "{error}");
-    proxies.heal(coordinator);
+    proxies[coordinator].set(Fault::None);
 
     let redelivered = eventually("the record is redelivered", async || {
         member.received = None;

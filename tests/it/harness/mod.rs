@@ -12,18 +12,19 @@ pub mod embedded;
 pub mod history;
 pub mod http;
 pub mod load;
-pub mod proxy;
 pub mod records;
 pub mod transactions;
 
 use cli::ottla;
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 use tempfile::TempDir;
+use testbed::Process;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The timeout of every wait in a test. It is long enough for a heavily loaded machine.
@@ -124,7 +125,7 @@ pub struct Node {
     /// Whether the next start sizes the node for 32 cores.
     pub has_many_cores: bool,
     pub data: PathBuf,
-    child: Option<Child>,
+    child: Option<Process>,
 }
 
 pub struct Cluster {
@@ -133,6 +134,7 @@ pub struct Cluster {
     /// The URL scheme of the nodes.
     pub scheme: &'static str,
     pub options: Options,
+    /// Declared last, so that it is dropped after the processes that write to it.
     dir: TempDir,
 }
 
@@ -241,16 +243,15 @@ impl Cluster {
     }
 
     /// Starts a node with a custom command.
-    pub fn start_node_with(&mut self, index: usize, mut command: Command) {
+    pub fn start_node_with(&mut self, index: usize, command: Command) {
         std::fs::create_dir_all(&self.nodes[index].data).unwrap();
         let log = std::fs::OpenOptions::new()
             .create(true)
             .append(true)
             .open(self.log_path(index))
             .unwrap();
-        command.stdout(log.try_clone().unwrap()).stderr(log);
         assert!(self.nodes[index].child.is_none(), "node {} is already running", index + 1);
-        self.nodes[index].child = Some(command.spawn().unwrap());
+        self.nodes[index].child = Some(Process::spawn(command, log).unwrap());
     }
 
     pub fn log_path(&self, index: usize) -> PathBuf {
@@ -264,47 +265,35 @@ impl Cluster {
 
     /// Kills a node with SIGKILL.
     pub fn kill(&mut self, index: usize) {
-        let mut child = self.nodes[index].child.take().expect("the node runs");
-        child.kill().unwrap();
-        child.wait().unwrap();
+        self.nodes[index].child.take().expect("the node runs").kill();
     }
 
     /// Pauses a node with SIGSTOP, which leaves its connections open. Returns once all its threads
     /// have stopped.
     pub async fn pause(&self, index: usize) {
-        use rustix::process::{WaitId, WaitIdOptions, waitid};
-        self.signal(index, rustix::process::Signal::STOP);
-        let child = self.nodes[index].child.as_ref().expect("the node runs");
-        // The kernel reports the stop to the parent once the whole process has stopped.
-        let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        let pid = rustix::process::Pid::from_child(child);
-        eventually("every thread has stopped", async || {
-            waitid(WaitId::Pid(pid), options).unwrap().map(drop)
-        })
-        .await;
+        let process = self.process(index);
+        process.signal(Signal::STOP);
+        eventually("every thread has stopped", async || process.is_paused().then_some(())).await;
     }
 
     /// Resumes a paused node with SIGCONT.
     pub fn resume(&self, index: usize) {
-        self.signal(index, rustix::process::Signal::CONT);
+        self.process(index).signal(Signal::CONT);
     }
 
-    fn signal(&self, index: usize, signal: rustix::process::Signal) {
-        let child = self.nodes[index].child.as_ref().expect("the node runs");
-        rustix::process::kill_process(rustix::process::Pid::from_child(child), signal).unwrap();
+    fn process(&self, index: usize) -> &Process {
+        self.nodes[index].child.as_ref().expect("the node runs")
     }
 
     /// Sends SIGTERM without waiting for the node to exit.
     pub fn send_sigterm(&self, index: usize) {
-        self.signal(index, rustix::process::Signal::TERM);
+        self.process(index).signal(Signal::TERM);
     }
 
     /// Sends SIGTERM and waits for a clean exit.
     pub async fn terminate(&mut self, index: usize) {
         self.send_sigterm(index);
-        let mut child = self.nodes[index].child.take().expect("the node runs");
-        let status =
-            eventually("a node exits after SIGTERM", async || child.try_wait().unwrap()).await;
+        let status = self.wait_for_exit(index).await;
         assert!(
             status.success(),
             "node {} exited with {status}:\n{}",
@@ -331,7 +320,7 @@ impl Cluster {
 
     /// Returns the process ID of a running node.
     pub fn process_id(&self, index: usize) -> u32 {
-        self.nodes[index].child.as_ref().expect("the node runs").id()
+        self.process(index).id()
     }
 
     pub fn http_addresses(&self) -> Vec<String> {
@@ -532,12 +521,6 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("{}", self.logs());
-        }
-        for node in &mut self.nodes {
-            if let Some(mut child) = node.child.take() {
-                child.kill().ok();
-                child.wait().ok();
-            }
         }
     }
 }

@@ -2,10 +2,7 @@
 //! node has its own runtime, so it can be killed like a process, dropping all its tasks and sockets
 //! at once.
 
-mod proxy;
-
 use futures::future::{BoxFuture, FutureExt, join_all};
-use proxy::Proxy;
 use raft::transport::{ClusterSecret, Handler, HandlerResult, Hello, Request};
 use raft::{
     Group, GroupId, GroupSpec, Membership, Node, NodeId, NodeOptions, Offset, Outcome, Role, Step,
@@ -21,6 +18,7 @@ use std::time::Duration;
 use storage::disk::{Disk, RealDisk};
 use storage::{EngineKind, FlushPolicy, Roll, Store, StoreOptions};
 use tempfile::TempDir;
+use testbed::{Fault, Link};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
@@ -88,7 +86,9 @@ pub struct Cluster {
     added_replicas: BTreeMap<(NodeId, GroupId), GroupSpec>,
     recorders: JoinSet<()>,
     /// The proxy for each (source, destination) pair. Without one, nodes connect directly.
-    proxies: BTreeMap<(NodeId, NodeId), Proxy>,
+    proxies: BTreeMap<(NodeId, NodeId), Link>,
+    /// The delay that the proxies add in each direction.
+    delay: Duration,
     /// Per-node disk overrides. Nodes without one use the real disk.
     pub disks: BTreeMap<NodeId, Arc<dyn Disk>>,
     pub history: History,
@@ -111,6 +111,7 @@ impl Cluster {
             added_replicas: BTreeMap::new(),
             recorders: JoinSet::new(),
             proxies: BTreeMap::new(),
+            delay: Duration::ZERO,
             disks: BTreeMap::new(),
             history: History::default(),
             engine: EngineKind::Segment,
@@ -131,21 +132,23 @@ impl Cluster {
     /// Starts a three-node cluster with one group, connected through proxies that can be cut.
     pub async fn three_nodes_proxied() -> Self {
         let mut cluster = Self::new(3);
-        cluster.add_proxies().await;
+        cluster.add_proxies();
         cluster.start_all().await;
         cluster.open(1, FlushPolicy::Always).await;
         cluster
     }
 
-    pub async fn add_proxies(&mut self) {
-        self.add_delaying_proxies(Duration::ZERO).await;
+    pub fn add_proxies(&mut self) {
+        self.add_delaying_proxies(Duration::ZERO);
     }
 
     /// Connects the nodes through proxies that add `delay` in each direction.
-    pub async fn add_delaying_proxies(&mut self, delay: Duration) {
+    pub fn add_delaying_proxies(&mut self, delay: Duration) {
+        self.delay = delay;
         for from in self.ids() {
             for to in self.ids().into_iter().filter(|to| *to != from) {
-                self.proxies.insert((from, to), Proxy::start(delay).await);
+                // The target is known once its node runs.
+                self.proxies.insert((from, to), Link::start("", Fault::Delay(delay)).unwrap());
             }
         }
     }
@@ -154,7 +157,7 @@ impl Cluster {
     pub fn isolate(&self, node: NodeId, isolated: bool) {
         for ((from, to), proxy) in &self.proxies {
             if *from == node || *to == node {
-                proxy.set_cut(isolated);
+                proxy.set(if isolated { Fault::Cut } else { Fault::Delay(self.delay) });
             }
         }
     }
@@ -245,7 +248,7 @@ impl Cluster {
                 match self.proxies.get(&(node.id(), *id)) {
                     Some(proxy) => {
                         proxy.set_target(&member.address);
-                        node.set_peer(*id, &proxy.address);
+                        node.set_peer(*id, &proxy.address());
                     }
                     None => node.set_peer(*id, &member.address),
                 }

@@ -1,8 +1,8 @@
 //! TCP proxies between nodes that deliver one call after its caller has given up on it.
 
 use super::{Cluster, stable_leaders};
-use crate::harness::proxy::Proxy;
 use std::sync::{Arc, OnceLock};
+use testbed::Proxy;
 use tokio::io::{self, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
@@ -14,6 +14,7 @@ const GREETING_BYTES: usize = 11;
 /// The network of a cluster in which one call is late.
 pub struct LateCall {
     state: Arc<State>,
+    _proxies: Vec<Proxy>,
 }
 
 #[derive(Default)]
@@ -37,16 +38,19 @@ impl LateCall {
     pub async fn start_cluster() -> (Cluster, Self) {
         let mut cluster = Cluster::prepare(3, stable_leaders);
         let state = Arc::new(State::default());
+        let mut proxies = Vec::new();
         for node in 0..3 {
             let state = Arc::clone(&state);
-            let forward = move |client, server| forward(client, server, node, Arc::clone(&state));
-            cluster.route_peers(node, Proxy::start(&cluster.configs[node].peer, forward).await);
+            let forward = move |client, server| forward(client, server, node, state);
+            let proxy = Proxy::start(&cluster.configs[node].peer, forward).unwrap();
+            cluster.route_peers(node, &proxy.address);
+            proxies.push(proxy);
         }
         for node in 0..3 {
             cluster.start_node(node).await;
         }
         cluster.wait_until_ready().await;
-        (cluster, Self { state })
+        (cluster, Self { state, _proxies: proxies })
     }
 
     /// Holds back the next request that contains `marker`. Its caller loses the connection, and

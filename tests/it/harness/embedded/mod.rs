@@ -3,7 +3,6 @@
 pub mod events;
 pub mod late;
 
-use crate::harness::proxy::Proxy;
 use futures::future::try_join_all;
 use server::Server;
 use server_broker::Broker;
@@ -12,6 +11,7 @@ use server_http::{HostPolicy, HttpOptions, Limits};
 use std::net::SocketAddr;
 use std::path::Path;
 use tempfile::TempDir;
+use testbed::{Fault, Link};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -30,7 +30,6 @@ pub fn stable_leaders(config: &mut Config) {
 pub struct Cluster {
     pub servers: Vec<Option<Server>>,
     pub configs: Vec<Config>,
-    proxies: Vec<Proxy>,
     dir: TempDir,
 }
 
@@ -70,16 +69,26 @@ impl Cluster {
         };
         let mut configs: Vec<Config> = initial_members.iter().map(config).collect();
         configs.iter_mut().for_each(configure);
-        Self { servers: configs.iter().map(|_| None).collect(), configs, proxies: Vec::new(), dir }
+        Self { servers: configs.iter().map(|_| None).collect(), configs, dir }
     }
 
     /// Makes the other nodes reach `node` through a proxy. Must be called before the nodes start.
-    pub fn route_peers(&mut self, node: usize, proxy: Proxy) {
+    pub fn route_peers(&mut self, node: usize, proxy: &str) {
         for config in &mut self.configs {
-            config.initial[node].peer.clone_from(&proxy.address);
+            proxy.clone_into(&mut config.initial[node].peer);
         }
-        self.configs[node].advertise_peer = Some(proxy.address.clone());
-        self.proxies.push(proxy);
+        self.configs[node].advertise_peer = Some(proxy.to_owned());
+    }
+
+    /// Returns a link for each node, which carries the connections that its peers open to it. Must
+    /// be called before the nodes start.
+    pub fn link_peers(&mut self) -> Vec<Link> {
+        let start = |config: &Config| Link::start(&config.peer, Fault::None).unwrap();
+        let links: Vec<Link> = self.configs.iter().map(start).collect();
+        for (node, link) in links.iter().enumerate() {
+            self.route_peers(node, &link.address());
+        }
+        links
     }
 
     /// Waits until every running node is ready, knows all other nodes, and considers all running
