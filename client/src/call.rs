@@ -3,6 +3,7 @@
 use super::{Error, ErrorBody};
 use bytes::Bytes;
 use protocol::WriteOutcome;
+use protocol::{ErrorCause, PLAINTEXT_REJECTION};
 use reqwest::header::{ACCEPT, CONTENT_TYPE, DATE, HeaderMap, HeaderValue, IF_MATCH};
 use reqwest::tls::TlsInfo;
 use reqwest::{Method, Request, StatusCode, Url};
@@ -248,6 +249,7 @@ impl CallResponse {
         let mut error: ErrorBody = serde_json::from_slice(self.body()).unwrap_or_else(|_| {
             // A response to HEAD has no body, and a proxy in front of the broker has its own error
             // format.
+            let requires_tls = self.body == PLAINTEXT_REJECTION.as_bytes();
             ErrorBody {
                 error_code: status.as_u16().into(),
                 message: match self.text() {
@@ -259,6 +261,12 @@ impl CallResponse {
                 log_start_offset: None,
                 high_watermark: None,
                 expected_sequence: None,
+                cause: Some(if requires_tls {
+                    ErrorCause::TlsRequired
+                } else {
+                    ErrorCause::NoErrorBody
+                }),
+                lost_offsets: None,
             }
         });
         if call.is_idempotent() {

@@ -80,11 +80,6 @@ impl ConnectError {
         (is_expired || is_early).then_some(Self::ServerExpired)
     }
 
-    /// Returns the reason whose description `message` contains.
-    pub(super) fn in_message(message: &str) -> Option<Self> {
-        DESCRIPTIONS.iter().find(|(_, text)| message.contains(text)).map(|(reason, _)| *reason)
-    }
-
     /// Returns the description of this reason for error messages.
     pub fn description(self) -> &'static str {
         DESCRIPTIONS.iter().find(|(reason, _)| *reason == self).map_or("", |(_, text)| text)
@@ -106,15 +101,6 @@ pub(super) fn tls_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a r
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn each_reason_is_recognized_by_its_description() {
-        for (reason, _) in DESCRIPTIONS {
-            let message = format!("b:1: {}: details", reason.description());
-            assert_eq!(ConnectError::in_message(&message), Some(reason));
-        }
-        assert_eq!(ConnectError::in_message("b:1: connection refused"), None);
-    }
 
     #[test]
     fn tls_errors_show_whose_certificate_is_invalid() {

@@ -11,8 +11,8 @@
 //! | invalid request (`Invalid`), or client already closed (`Closed`) | not appended | no |
 
 use crate::connect_error::{ConnectError, tls_error};
-use protocol::{ErrorKind, WriteOutcome};
-use serde::Deserialize;
+use protocol::{ErrorCause, ErrorKind, WriteOutcome};
+use serde::{Deserialize, Deserializer};
 use std::error::Error as StdError;
 use std::iter::successors;
 use std::ops::Range;
@@ -59,6 +59,8 @@ pub struct NoResponse {
     pub obstacle: Option<NoResponseCause>,
     /// The error that a broker returned for an earlier attempt of the same call.
     pub before: Option<String>,
+    /// The specific reason why the connection failed, if it is one that a user can correct.
+    pub connect_error: Option<ConnectError>,
 }
 
 /// The likely cause of a connection failure. Most causes point to a mistake in the broker's
@@ -121,18 +123,23 @@ fn is_closed_by_peer(error: &(dyn StdError + 'static)) -> bool {
 impl NoResponse {
     /// Returns the specific reason why the connection failed, if it is one that a user can correct.
     pub fn connect_error(&self) -> Option<ConnectError> {
-        ConnectError::in_message(&self.why)
+        self.connect_error
     }
 
     /// Creates the error for a broker that was reached but did not respond in time.
     pub(super) fn timed_out(reason: String) -> Self {
-        Self { why: reason, obstacle: Some(NoResponseCause::Silence), before: None }
+        Self {
+            why: reason,
+            obstacle: Some(NoResponseCause::Silence),
+            before: None,
+            connect_error: None,
+        }
     }
 }
 
 impl From<String> for NoResponse {
     fn from(reason: String) -> Self {
-        Self { why: reason, obstacle: None, before: None }
+        Self { why: reason, obstacle: None, before: None, connect_error: None }
     }
 }
 
@@ -162,6 +169,21 @@ pub struct ErrorBody {
     /// gap.
     #[serde(skip)]
     pub expected_sequence: Option<i32>,
+    /// The cause, for some errors whose code has several.
+    pub cause: Option<ErrorCause>,
+    /// The offsets of which no copy is left. Set if a read has failed on them.
+    #[serde(flatten, deserialize_with = "lost_offsets")]
+    pub lost_offsets: Option<Range<u64>>,
+}
+
+fn lost_offsets<'de, D: Deserializer<'de>>(fields: D) -> Result<Option<Range<u64>>, D::Error> {
+    #[derive(Deserialize)]
+    struct Bounds {
+        first_lost_offset: Option<u64>,
+        last_lost_offset: Option<u64>,
+    }
+    let Bounds { first_lost_offset: first, last_lost_offset: last } = Bounds::deserialize(fields)?;
+    Ok(first.zip(last).map(|(first, last)| first..last.saturating_add(1)))
 }
 
 impl Error {
@@ -171,12 +193,13 @@ impl Error {
         let root_cause = source_chain(error).last().map(ToString::to_string).unwrap_or_default();
         let timed_out =
             (error.is_connect() && error.is_timeout()).then_some(ConnectError::TimedOut);
-        let message = match source_chain(error).find_map(ConnectError::of).or(timed_out) {
+        let connect_error = source_chain(error).find_map(ConnectError::of).or(timed_out);
+        let message = match connect_error {
             Some(reason) => format!("{broker}: {}: {root_cause}", reason.description()),
             None => format!("{broker}: {root_cause}"),
         };
         let obstacle = NoResponseCause::classify(error);
-        let no_response = NoResponse { why: message, obstacle, before: None };
+        let no_response = NoResponse { why: message, obstacle, before: None, connect_error };
         // In TLS 1.3, a client learns that its certificate was rejected only after it has sent the
         // request.
         let is_rejected = obstacle == Some(NoResponseCause::Certificate);
@@ -319,6 +342,19 @@ impl Error {
         }
     }
 
+    /// Returns the offsets of which no copy is left, if a read has failed on them. Below feature
+    /// level 8, only the partition's leader reports them.
+    pub fn lost_offsets(&self) -> Option<Range<u64>> {
+        let Self::Refused { error, .. } = self else { return None };
+        error.lost_offsets.clone()
+    }
+
+    /// Returns the cause of a broker's error, for some errors whose code has several.
+    pub fn error_cause(&self) -> Option<ErrorCause> {
+        let Self::Refused { error, .. } = self else { return None };
+        error.cause
+    }
+
     /// Returns the sequence number that the partition expects next if the producer's sequence has a
     /// gap.
     pub fn expected_sequence(&self) -> Option<i32> {
@@ -445,9 +481,23 @@ mod tests {
     fn error_for_a_non_ottla_response_names_the_server() {
         let error = rejection(Method::POST, 502, "<html>");
         assert_eq!(error.to_string(), "b:1 responded with 502 Bad Gateway");
+        assert_eq!(error.error_cause(), Some(ErrorCause::NoErrorBody));
         let error = rejection(Method::POST, 400, "this port requires HTTPS\n");
         let expected = "b:1 responded with 400 Bad Request: this port requires HTTPS";
         assert_eq!(error.to_string(), expected);
+        assert_eq!(error.error_cause(), Some(ErrorCause::TlsRequired));
+    }
+
+    #[test]
+    fn lost_offsets_come_from_the_fields_and_never_from_the_message() {
+        let message = r#""message":"offsets 3 to 4 are damaged, and no copy is left""#;
+        let error = |fields| {
+            rejection(Method::GET, 500, &format!(r#"{{"error_code":50004,{message}{fields}}}"#))
+        };
+        assert_eq!(error("").lost_offsets(), None);
+        let detailed = error(r#","first_lost_offset":30,"last_lost_offset":39,"cause":"new""#);
+        assert_eq!(detailed.lost_offsets(), Some(30..40));
+        assert_eq!(detailed.error_cause(), Some(ErrorCause::Unknown));
     }
 
     #[test]

@@ -86,7 +86,9 @@ pub use pending::{PendingCall, PendingCalls};
 pub use producer::Producer;
 pub use protocol::api::Isolation;
 pub use protocol::batch::Compression;
-pub use protocol::{Assignor, PartitionId, TopicName, TopicPartition, WriteOutcome, api};
+pub use protocol::{
+    Assignor, ErrorCause, PartitionId, TopicName, TopicPartition, WriteOutcome, api,
+};
 pub use search::{Search, SearchEvent, SearchFilter};
 pub use security::{Security, check_root_certificates, prepare_tls};
 pub use topics::{
@@ -445,13 +447,14 @@ impl Client {
                 why: reason,
                 obstacle: Some(NoResponseCause::Certificate),
                 before: None,
+                connect_error: None,
             });
         }
         if !self.allows_remote_hosts && !address::is_loopback(&address) {
             let reason =
                 format!("the password would be sent to {address} over an unencrypted connection");
             let obstacle = Some(NoResponseCause::ReadablePassword);
-            return Err(NoResponse { why: reason, obstacle, before: None });
+            return Err(NoResponse { why: reason, obstacle, before: None, connect_error: None });
         }
         let url = Url::parse(&format!("{}://{address}{target}", self.scheme));
         url.map_err(|error| format!("{broker}: {error}").into())

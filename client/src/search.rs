@@ -296,7 +296,7 @@ impl Search {
                 range.start = range.start.max(next);
             }
         }
-        if progress.end.as_deref() == Some("all") {
+        if progress.end == Some(End::All) {
             self.ranges.retain(|partition, _| !partitions.contains(partition));
         }
         let is_unfinished = |partition| self.ranges.get(partition).is_some_and(|it| !it.is_empty());
@@ -377,5 +377,15 @@ struct ProgressLine {
     #[serde(default)]
     undecoded_records: u64,
     /// Why the response ends; present only in its last line.
-    end: Option<String>,
+    end: Option<End>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum End {
+    /// All requested offsets were searched.
+    All,
+    /// The search has reached a limit of the request.
+    #[serde(other)]
+    Limit,
 }

@@ -16,6 +16,26 @@ pub enum WriteOutcome {
     Unknown,
 }
 
+/// The cause of an error whose kind has several.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ErrorCause {
+    /// The location of tiered storage, or an object in it, cannot be read.
+    TieredStorage,
+    /// The request would go on if it were forced.
+    NeedsForce,
+    /// The port accepts only HTTPS. The client infers this from [`PLAINTEXT_REJECTION`].
+    TlsRequired,
+    /// The response is not in a broker's error format, so it may come from another server.
+    NoErrorBody,
+    /// A cause of a later release.
+    #[serde(other)]
+    Unknown,
+}
+
+/// The whole body of the response to a plaintext request on a port that accepts only HTTPS.
+pub const PLAINTEXT_REJECTION: &str = "this port requires HTTPS\n";
+
 /// The client-visible properties of an error kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ErrorProperties {

@@ -99,3 +99,5 @@ pub const REDIRECT_CLUSTER_LEVEL: u32 = 7;
 /// The topic setting `acks.one.policy`. An older version could neither restore a topic that has it,
 /// nor create any topic while it is among the defaults.
 pub const ACKS_ONE_LEVEL: u32 = 8;
+/// The details that follow an error in the reply to a call between brokers.
+pub const ERROR_DETAILS_LEVEL: u32 = 8;

@@ -35,5 +35,7 @@ pub mod timestamp;
 mod topic;
 
 pub use assignor::Assignor;
-pub use error::{ErrorKind, ErrorProperties, InvalidValue, WriteOutcome};
+pub use error::{
+    ErrorCause, ErrorKind, ErrorProperties, InvalidValue, PLAINTEXT_REJECTION, WriteOutcome,
+};
 pub use topic::{PARTITIONS_MAX, PartitionId, TOPIC_NAME_BYTES_MAX, TopicName, TopicPartition};

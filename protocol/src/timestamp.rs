@@ -9,6 +9,20 @@ const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 /// The length of a `YYYY-MM-DD` date, after which a space may replace the `T`.
 const DATE_BYTES: usize = 10;
 
+/// The reason why a value is not a timestamp. The message completes "the time is".
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidTime {
+    /// The value is null, too long or not UTF-8.
+    #[error("not a time in text form")]
+    NotText,
+    /// The text has none of the accepted forms.
+    #[error("neither milliseconds nor an RFC 3339 time")]
+    Malformed,
+    /// The text has a time of day, but no UTC offset.
+    #[error("a time without a zone: end it with Z, or with an offset such as +01:00")]
+    NoZone,
+}
+
 /// Parses a timestamp into milliseconds since the Unix epoch.
 ///
 /// | text | meaning |
@@ -18,8 +32,7 @@ const DATE_BYTES: usize = 10;
 /// | `2026-11-21` | the start of that day in UTC |
 ///
 /// A time without a time zone is ambiguous, and is rejected with an explanatory message.
-pub fn parse(text: &str) -> Result<i64, &'static str> {
-    const INVALID_TIME: &str = "neither milliseconds nor an RFC 3339 time";
+pub fn parse(text: &str) -> Result<i64, InvalidTime> {
     if let Some(ms) = parse_millis(text) {
         return Ok(ms);
     }
@@ -29,17 +42,15 @@ pub fn parse(text: &str) -> Result<i64, &'static str> {
     }
     // An unescaped `+` in the UTC offset arrives as a space when the text comes from a URL.
     let text = text.replace(' ', "+");
-    let pieces = Pieces::parse(&text).map_err(|_invalid| INVALID_TIME)?;
+    let pieces = Pieces::parse(&text).map_err(|_invalid| InvalidTime::Malformed)?;
     let utc_offset = match (pieces.time(), pieces.to_numeric_offset()) {
         (_, Some(utc_offset)) => i64::from(utc_offset.seconds()),
         (None, None) => 0,
-        (Some(_), None) => {
-            return Err("a time without a zone: end it with Z, or with an offset such as +01:00");
-        }
+        (Some(_), None) => return Err(InvalidTime::NoZone),
     };
     let datetime = pieces.date().to_datetime(pieces.time().unwrap_or_default());
     let since_epoch = datetime.duration_since(EPOCH) - SignedDuration::from_secs(utc_offset);
-    i64::try_from(since_epoch.as_millis()).map_err(|_overflow| INVALID_TIME)
+    i64::try_from(since_epoch.as_millis()).map_err(|_overflow| InvalidTime::Malformed)
 }
 
 /// Formats a timestamp as RFC 3339 in UTC. Returns `None` if the year is negative or has more than
@@ -105,7 +116,7 @@ mod tests {
             ("2026-11-21T08:00:00", "without a zone"),
             ("2026-11-21 08:00", "without a zone"),
         ] {
-            let reason = parse(text).unwrap_err();
+            let reason = parse(text).unwrap_err().to_string();
             assert!(reason.contains(expected), "{text}: {reason}");
         }
     }

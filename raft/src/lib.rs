@@ -45,7 +45,7 @@ pub use followers::{FollowerObserver, StoredBy};
 pub use group::capture::Captured;
 pub use group::handle::{Group, GroupSpec, ReplicaProgress};
 pub use group::incomplete::MissingRecords;
-pub use group::membership::{Membership, Step};
+pub use group::membership::{Membership, Step, StepError};
 pub use group::outcome::{Acks, Appended, NotAppended, Outcome, ReadRefused};
 pub use group::proposal::{Ordered, Payload, Proposal};
 pub use group::state::GroupHealth;

@@ -34,6 +34,7 @@ use crate::transport::{
     ClusterSecret, ConnectionClass, Endpoint, HEARTBEAT_INTERVAL, Handler, HandlerResult,
     HandshakeRejection, Hello, Limits, PeerTls, Request, Transport, TransportOptions,
 };
+use crate::transport::{DialError, Unreachable};
 use crate::{CallError, Group, GroupHealth, GroupSpec, Machine, Member, NodeId, Role, Timing};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, join_all};
@@ -174,7 +175,7 @@ impl GroupRegistry {
 }
 
 impl Handler for GroupRegistry {
-    fn admit(&self, hello: &Hello) -> Result<(), String> {
+    fn admit(&self, hello: &Hello) -> Result<(), HandshakeRejection> {
         self.upper_layer.admit(hello)
     }
 
@@ -676,7 +677,7 @@ impl Node {
 
     /// Checks whether the node at `address` accepts this node. The inner error is its reason for
     /// rejecting it.
-    pub async fn probe(&self, address: &str) -> io::Result<Result<(), String>> {
+    pub async fn probe(&self, address: &str) -> io::Result<Result<(), DialError>> {
         self.inner.transport.probe(address).await
     }
 
@@ -691,7 +692,7 @@ impl Node {
     }
 
     /// Returns `Ok` if the peer is reachable, and the last connection error otherwise.
-    pub fn reachable(&self, node: NodeId) -> Result<(), String> {
+    pub fn reachable(&self, node: NodeId) -> Result<(), Unreachable> {
         self.inner.transport.reachable(node)
     }
 

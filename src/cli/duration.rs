@@ -8,6 +8,7 @@ use std::time::Duration;
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     let is_bare = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     if is_bare { units::duration(&format!("{text}s")) } else { units::duration(text) }
+        .map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

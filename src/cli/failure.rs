@@ -2,9 +2,9 @@
 //! code.
 
 use super::exit::Exit;
-use super::hint;
+use super::hint::{self, Flags, Hint};
 use client::producer::SendError;
-use client::{Error, NoResponseCause};
+use client::{Error, ErrorCause, NoResponseCause};
 use serde::Serialize;
 use server_core::error::WriteOutcome;
 use server_core::security::terminal::escape_line;
@@ -27,19 +27,40 @@ pub struct Failure {
     /// The outcome of the write, if a write failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<WriteOutcome>,
+    /// The connection flags that the hint names.
+    #[serde(skip)]
+    pub hinted_flags: Flags,
+    /// Whether a request timed out without a response, so that no broker could explain why.
+    #[serde(skip)]
+    pub is_unanswered: bool,
 }
 
 impl Failure {
     /// Creates a failure with an exit status and a message.
     pub fn new(exit: Exit, message: impl Into<String>) -> Self {
-        Self { exit, message: message.into(), hint: None, error_code: None, outcome: None }
+        Self {
+            exit,
+            message: message.into(),
+            hint: None,
+            error_code: None,
+            outcome: None,
+            hinted_flags: Flags::None,
+            is_unanswered: false,
+        }
     }
 
     /// Adds a suggestion for what to try next.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
+        self.hinted_flags = Flags::None;
         self
+    }
+
+    /// Replaces the hint by one for an error of the client.
+    pub(super) fn with_client_hint(self, hint: Option<Hint>) -> Self {
+        let hinted_flags = hint.map_or(Flags::None, |(flags, _)| flags);
+        Self { hint: hint.map(|(_, text)| text.to_owned()), hinted_flags, ..self }
     }
 
     /// Combines two failures, with one line for each message. If only `other` has an unknown write
@@ -51,16 +72,10 @@ impl Failure {
             self.exit = other.exit;
             self.outcome = other.outcome;
             self.hint = other.hint;
+            self.hinted_flags = other.hinted_flags;
         }
+        self.is_unanswered |= other.is_unanswered;
         self
-    }
-
-    /// Returns whether a request timed out without a response, so that no broker could explain why.
-    pub(super) fn is_timeout(&self) -> bool {
-        let is_explained = self.message.contains("; on retry");
-        self.exit == Exit::Unavailable
-            && self.message.contains("did not respond in time")
-            && !is_explained
     }
 
     /// Returns the failure for Ctrl-C, which prints no message.
@@ -102,12 +117,14 @@ impl From<Error> for Failure {
             Error::Unreadable(_) | Error::Invalid(_) | Error::Closed => Exit::Failed,
         };
         // Report only an unknown outcome: an error otherwise implies that nothing was written.
-        let was_not_read =
-            matches!(&error, Error::Refused { error, .. } if hint::requires_tls(error));
+        let was_not_read = error.error_cause() == Some(ErrorCause::TlsRequired);
         let outcome =
             Some(error.outcome()).filter(|it| *it == WriteOutcome::Unknown && !was_not_read);
-        let hint = hint::for_error(&error).map(str::to_owned);
-        Self { exit, message, hint, error_code: error.code(), outcome }
+        let is_explained = matches!(&error, Error::Lost(reason) if reason.before.is_some());
+        let is_unanswered =
+            error.no_response_cause() == Some(NoResponseCause::Silence) && !is_explained;
+        Self { error_code: error.code(), outcome, is_unanswered, ..Self::new(exit, message) }
+            .with_client_hint(hint::for_error(&error))
     }
 }
 
@@ -136,10 +153,13 @@ impl From<copy::Error> for Failure {
             copy::ErrorKind::Interrupted => Exit::Interrupted,
             copy::ErrorKind::Stopped => Exit::Done,
         };
-        let request = error.request_error.map(|error| Self::from(*error));
-        let outcome = request.as_ref().and_then(|request| request.outcome);
-        let hint = error.hint.or(request.and_then(|request| request.hint));
-        Self { exit, message: error.message, hint, error_code: error.error_code, outcome }
+        let request = error.request_error.map_or_else(|| Self::new(exit, ""), |it| Self::from(*it));
+        let failure =
+            Self { exit, message: error.message, error_code: error.error_code, ..request };
+        match error.hint {
+            Some(hint) => failure.hint(hint),
+            None => failure,
+        }
     }
 }
 
@@ -160,8 +180,12 @@ mod tests {
     #[test]
     fn each_kind_of_wrong_broker_address_has_its_own_hint() {
         let exit_and_hint = |obstacle| {
-            let reason =
-                NoResponse { why: "why".to_owned(), obstacle: Some(obstacle), before: None };
+            let reason = NoResponse {
+                why: "why".to_owned(),
+                obstacle: Some(obstacle),
+                before: None,
+                connect_error: None,
+            };
             let failure =
                 Failure::from(Error::Unreachable { tried: "a:1".to_owned(), why: reason });
             (failure.exit, failure.hint.unwrap())

@@ -75,8 +75,8 @@ pub(crate) async fn explain(failure: Failure, client: &Client, flag: &str) -> Fa
                 Some(_) => format!("{}; {cause}", failure.message),
                 None => cause,
             };
-            let hint = hint::for_connect_error(reason).map(str::to_owned);
-            return Failure { message, hint, ..failure };
+            return Failure { message, ..failure }
+                .with_client_hint(hint::for_connect_error(reason));
         }
     }
     failure

@@ -56,10 +56,10 @@ mod tests {
             assert_eq!(parse(text), Ok(bytes), "{text}");
         }
         for text in ["", "4", "B", "1M", "1m", "1XiB", "1,5MiB", "-1B"] {
-            assert!(parse(text).unwrap_err().contains("is not a size"), "{text}");
+            assert!(parse(text).unwrap_err().to_string().contains("is not a size"), "{text}");
         }
         for text in ["16777216TiB", "18446744073709551616B"] {
-            assert!(parse(text).unwrap_err().contains("is too large"), "{text}");
+            assert!(parse(text).unwrap_err().to_string().contains("is too large"), "{text}");
         }
     }
 

@@ -252,7 +252,7 @@ async fn prepare(
 async fn wait_until_healthy(cluster: &Cluster, deadline: Instant) -> Result<(), Failure> {
     loop {
         let reasons = match cluster.ready() {
-            Err(reasons) => reasons,
+            Err(reasons) => reasons.iter().map(ToString::to_string).collect(),
             Ok(()) if cluster.view().cluster_id.is_nil() => vec!["the cluster has no id".into()],
             Ok(()) => cluster.health_report(BLOCKING_AGE_MS).await.reasons,
         };

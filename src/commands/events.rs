@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use protocol::api::EventView;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use server_broker::GapReason;
 use server_core::security::terminal::escape_line;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -85,7 +86,8 @@ impl Reader {
         }
         let known = std::mem::take(&mut self.unreachable);
         items.retain(|gap| {
-            let is_temporary = gap.details.get("reason").is_some_and(|it| it == "unreachable");
+            let reason = gap.details.get("reason").and_then(|it| GapReason::deserialize(it).ok());
+            let is_temporary = reason == Some(GapReason::Unreachable);
             self.unreachable.extend(is_temporary.then_some(gap.event.node));
             !(is_temporary && known.contains(&gap.event.node))
         });

@@ -112,7 +112,9 @@ enum Limit {
 fn parse_byte_rate(text: &str) -> Result<Limit, String> {
     match text {
         "none" => Ok(Limit::Remove),
-        _ => size::parse_bytes(text.strip_suffix("/s").unwrap_or(text)).map(Limit::Set),
+        _ => size::parse_bytes(text.strip_suffix("/s").unwrap_or(text))
+            .map(Limit::Set)
+            .map_err(|error| error.to_string()),
     }
 }
 

@@ -72,25 +72,36 @@ pub(crate) fn open(dir: &Path) -> io::Result<File> {
     File::options().write(true).open(dir.join(FILE))
 }
 
+/// The reason why a database cannot be trusted.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Damage {
+    #[error("it went back from write {durable} to write {writes}")]
+    WentBack { durable: u64, writes: u64 },
+    #[error("its rows do not match their checksum")]
+    ChecksumMismatch,
+    #[error(transparent)]
+    Unreadable(io::Error),
+}
+
 /// Checks a readable database that ends at write number `writes`.
 pub(crate) fn judge(
     seal: Seal,
     writes: u64,
     matches_stamp: bool,
     durable: u64,
-) -> Result<(), String> {
+) -> Result<(), Damage> {
     if writes < durable {
-        return Err(format!("it went back from write {durable} to write {writes}"));
+        return Err(Damage::WentBack { durable, writes });
     }
     // An earlier release changes rows without stamping them.
     if seal != Seal::Broken && !matches_stamp {
-        return Err("its rows do not match their checksum".to_owned());
+        return Err(Damage::ChecksumMismatch);
     }
     Ok(())
 }
 
 /// Fails if it is unknown whether an earlier release has opened a database that seems damaged.
-pub(crate) fn require_known(dir: &Path, seal: Seal, reason: &str) -> io::Result<()> {
+pub(crate) fn require_known(dir: &Path, seal: Seal, reason: &Damage) -> io::Result<()> {
     if seal != Seal::Lifted {
         return Ok(());
     }

@@ -4,11 +4,11 @@ use crate::commit::{CommitStep, CommitThreads, ManualCommitDriver};
 use crate::counters::Counters;
 use crate::directory::Directory;
 use crate::disk::Disk;
+use crate::engine::Engine;
 use crate::engine::segment::{
     HelperThreadMode, JournalLimits, SegmentEngine, Versions, discard_leftovers,
 };
 use crate::engine::sled::SledEngine;
-use crate::engine::{Engine, OnCorruption};
 use crate::finding::{Finding, LastStop, Restart, lost_state};
 use crate::log::{
     AnyLog, LogCore, OpKind, Queue, RunPending, SharedLogResources, UnopenedLog,
@@ -298,29 +298,13 @@ impl Store {
     /// a transient fault ([`Fault::is_transient`]) is recovered again, as after a restart, but its
     /// old handles remain failed.
     pub fn named_log(&self, group: GroupId, name: &str) -> io::Result<Log> {
-        self.open_log(group, name, OnCorruption::Fail)
-    }
-
-    /// Opens a log whose last segment is corrupt, by **discarding the first corrupt entry and all
-    /// later ones**. This is for reading a copy of a data directory. A replica must never serve
-    /// the result, because it may have acknowledged those entries.
-    pub fn salvaged_log(&self, group: GroupId) -> io::Result<Log> {
-        self.open_log(group, &format!("group {group}"), OnCorruption::Truncate)
-    }
-
-    fn open_log(&self, group: GroupId, name: &str, on_corruption: OnCorruption) -> io::Result<Log> {
         self.inner.shared.check()?;
         let slot = Arc::clone(self.inner.lock().entry(group).or_default());
         let mut open = slot.0.lock();
         close_failed(&mut open, Fault::is_transient);
         let core = match &*open {
             Some(core) => Arc::clone(core),
-            None => Arc::clone(open.insert(LogCore::open(
-                &self.inner.shared,
-                group,
-                name,
-                on_corruption,
-            )?)),
+            None => Arc::clone(open.insert(LogCore::open(&self.inner.shared, group, name)?)),
         };
         core.check()?;
         Ok(Log { core })

@@ -290,6 +290,8 @@ mod tests {
             log_start_offset: None,
             high_watermark: None,
             expected_sequence: expected,
+            cause: None,
+            lost_offsets: None,
         };
         Error::Refused { status: 500, error, retry_after: None }
     }

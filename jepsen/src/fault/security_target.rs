@@ -1,6 +1,7 @@
 //! The interface through which the `stranger` and `trespass` faults reach a real or simulated
 //! cluster.
 
+use raft::transport::DialError;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -46,7 +47,7 @@ pub trait AttackTarget {
         class: ConnectionClass,
         hello: &Hello,
         tls: Option<&Arc<dyn PeerTls>>,
-    ) -> io::Result<Result<Probe, String>>;
+    ) -> io::Result<Result<Probe, DialError>>;
 
     /// Returns the directory that holds a node's certificate and key.
     fn certificates_of(&self, node: u8) -> PathBuf;
@@ -77,7 +78,7 @@ impl AttackTarget for Cluster {
         class: ConnectionClass,
         hello: &Hello,
         tls: Option<&Arc<dyn PeerTls>>,
-    ) -> io::Result<Result<Probe, String>> {
+    ) -> io::Result<Result<Probe, DialError>> {
         let address = self.node(node).site.peer_bind.to_string();
         let secret = ClusterSecret::new(CLUSTER_SECRET.as_bytes());
         Probe::connect_with_tls(tls, &address, class, hello, &secret).await

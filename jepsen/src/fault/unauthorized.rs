@@ -300,7 +300,7 @@ impl PeerTls for ImpersonatingClient {
         Arc::clone(&self.config).into()
     }
 
-    fn node_of(&self, _: &CertificateDer<'_>) -> Result<NodeId, String> {
+    fn node_of(&self, _: &CertificateDer<'_>) -> io::Result<NodeId> {
         Ok(self.to)
     }
 

@@ -54,7 +54,7 @@ pub use spans::{
     CHAINED_TRANSACTIONS_MAX, CopyCut, TransactionHistory, TransactionSpan, TransactionSpans,
 };
 #[doc(hidden)]
-pub use states::{BrokerStatus, MirrorState};
+pub use states::{BrokerStatus, GroupStatus, MirrorState};
 pub use topic::{PartitionView, SettingView, TopicSummary, TopicView};
 pub use transaction::{
     AppendedBatch, HeldPartition, Isolation, TransactionPage, TransactionPartition,

@@ -74,3 +74,34 @@ impl BrokerStatus {
         }
     }
 }
+
+/// The rebalance state of a consumer group, as a client sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GroupStatus {
+    /// The group has no members.
+    Empty,
+    /// A new target assignment is due.
+    Assigning,
+    /// The members are moving to the target assignment.
+    Reconciling,
+    /// Every member owns its target partitions.
+    Stable,
+    /// The group does not exist.
+    Dead,
+    /// A state of a later release.
+    Unknown,
+}
+
+impl GroupStatus {
+    /// Parses the `state` of a group's view or summary.
+    pub fn parse(state: &str) -> Self {
+        match state {
+            "empty" => Self::Empty,
+            "assigning" => Self::Assigning,
+            "reconciling" => Self::Reconciling,
+            "stable" => Self::Stable,
+            "dead" => Self::Dead,
+            _ => Self::Unknown,
+        }
+    }
+}

@@ -13,6 +13,7 @@
 //! Integers are little endian. The decoder never panics: any input yields a request or an error,
 //! and allocation is bounded by the input size.
 
+use super::refusal::Refusal;
 use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::config::{Entry, LogId, Types, Vote};
 use crate::adapter::log_store::{from_parts, to_stored};
@@ -258,7 +259,7 @@ fn kind_from_byte(byte: u8) -> Option<EntryKind> {
 
 /// Encodes a response or a rejection reason. `store_time` is the time taken to store the entries.
 pub(crate) fn encode_reply<T: Serialize>(
-    result: Result<T, String>,
+    result: Result<T, Refusal>,
     store_time: Option<Duration>,
 ) -> Vec<Bytes> {
     let mut bytes = Vec::new();
@@ -275,7 +276,7 @@ pub(crate) fn encode_reply<T: Serialize>(
         }
         Err(reason) => {
             bytes.push(TAG_REJECTED);
-            bytes.extend_from_slice(reason.as_bytes());
+            bytes.extend_from_slice(&reason.encode());
         }
     }
     vec![bytes.into()]
@@ -285,14 +286,14 @@ pub(crate) fn encode_reply<T: Serialize>(
 /// entries, if reported.
 pub(crate) fn decode_reply<T: DeserializeOwned>(
     bytes: &[u8],
-) -> io::Result<(Result<T, String>, Option<Duration>)> {
+) -> io::Result<(Result<T, Refusal>, Option<Duration>)> {
     let result = match bytes.split_first() {
         Some((&TAG_TIMED_RESPONSE, mut response)) => {
             let elapsed = Duration::from_micros(response.try_get_u64_le().map_err(truncated)?);
             return Ok((Ok(storage::codec::decode(response)?), Some(elapsed)));
         }
         Some((&TAG_RESPONSE, response)) => storage::codec::decode(response).map(Ok),
-        Some((&TAG_REJECTED, reason)) => Ok(Err(String::from_utf8_lossy(reason).into_owned())),
+        Some((&TAG_REJECTED, reason)) => Ok(Err(Refusal::decode(reason))),
         Some((other, _)) => Err(invalid(format!("unknown reply kind {other}"))),
         None => Err(invalid("empty reply".into())),
     };
@@ -407,7 +408,7 @@ mod tests {
 
     #[test]
     fn error_reply_round_trips_with_its_reason() {
-        let rejection = || Err::<u64, _>("group 7 is not open here".to_owned());
+        let rejection = || Err::<u64, _>(Refusal::declined("group 7 is not open here"));
         let encoded = joined(&encode_reply(rejection(), None));
         assert_eq!(decode_reply(&encoded).unwrap(), (rejection(), None));
     }

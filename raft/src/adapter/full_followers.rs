@@ -16,8 +16,6 @@ use std::time::Duration;
 use storage::Term;
 use tokio::time::Instant;
 
-/// The reason with which a follower rejects records. Leaders compare it, so it must not change.
-pub(crate) const DISK_FULL: &str = "this node's disk is full and accepts no more records";
 /// How long a follower must refuse records before it counts. A purge may be under way.
 const REFUSAL_MIN: Duration = Duration::from_secs(2);
 /// How long a refusal counts without being repeated. The leader retries every second.

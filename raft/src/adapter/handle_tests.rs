@@ -1,6 +1,7 @@
 //! Tests that cancelling a call while the core is stopping makes later calls return an error
 //! instead of panicking.
 
+use crate::transport::HandshakeRejection;
 use crate::transport::{Handler, HandlerResult, Hello, Request};
 use crate::{ClusterSecret, Group, GroupSpec, NoCommands, Node, NodeId, NodeOptions, Timing};
 use futures::FutureExt;
@@ -17,8 +18,8 @@ use uuid::Uuid;
 struct NoPeers;
 
 impl Handler for NoPeers {
-    fn admit(&self, _hello: &Hello) -> Result<(), String> {
-        Err("this node is alone".into())
+    fn admit(&self, _hello: &Hello) -> Result<(), HandshakeRejection> {
+        Err(HandshakeRejection::not_admitted("this node is alone".into()))
     }
 
     fn handle(self: Arc<Self>, _request: Request) -> BoxFuture<'static, HandlerResult> {

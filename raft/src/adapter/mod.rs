@@ -41,6 +41,7 @@ pub(crate) mod messages;
 pub(crate) mod network;
 pub(crate) mod pipeline;
 pub(crate) mod promotion;
+pub(crate) mod refusal;
 pub(crate) mod replay;
 pub(crate) mod replica;
 pub(crate) mod runtime;

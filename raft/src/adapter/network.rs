@@ -10,7 +10,6 @@ use crate::adapter::append::{has_only_records, last_log_id, request_bytes, split
 use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::codec::{self, RpcKind};
 use crate::adapter::config::{Types, Vote, position};
-use crate::adapter::full_followers::DISK_FULL;
 use crate::adapter::gap::may_close_gap;
 use crate::adapter::holes::until_hole;
 use crate::adapter::log_store::blocking;
@@ -20,7 +19,7 @@ use crate::adapter::messages::{
 use crate::adapter::pipeline::{
     self, AppendResult, Follower, Link, Links, Route, ServiceTime, StreamItem, Window,
 };
-use crate::adapter::promotion::DISK_LOW;
+use crate::adapter::refusal::Refusal;
 use crate::adapter::replica::Replica;
 use crate::counters::RaftCounters;
 use crate::followers::{FollowerLog, FollowerLogChange, StoredBy};
@@ -185,10 +184,10 @@ impl PeerClient {
         let reply = self.exchange(route.class, RpcKind::Append, body, batches, timeout).await;
         self.observed().has_failed = !matches!(reply, Ok((Ok(_), _)));
         let (response, store_time) = reply?;
-        if response.as_ref().is_err_and(|reason| reason == DISK_FULL) {
+        if matches!(response, Err(Refusal::DiskFull)) {
             Box::pin(self.relieve_full_follower(vote)).await;
         }
-        if response.as_ref().is_err_and(|reason| reason == DISK_LOW)
+        if matches!(response, Err(Refusal::DiskLow))
             && self.network.replica.promotions.is_promoted(self.target)
         {
             // The next refusal repeats a request that fails.
@@ -357,7 +356,7 @@ impl PeerClient {
         body: Vec<Bytes>,
         batches: usize,
         timeout: Duration,
-    ) -> Result<(Result<T, String>, Option<Duration>), RPCError<Types>> {
+    ) -> Result<(Result<T, Refusal>, Option<Duration>), RPCError<Types>> {
         let Network { transport, replica, .. } = &self.network;
         let deadline = Instant::now() + timeout;
         let body = codec::prefix_incarnation(self.target.incarnation, body);

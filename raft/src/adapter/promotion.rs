@@ -10,9 +10,6 @@ use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use storage::{DiskSpace, DiskState};
 
-/// The reason with which a learner rejects records. Leaders compare it, so it must not change.
-pub(crate) const DISK_LOW: &str = "this node's disk is too low on space for a new replica";
-
 #[derive(Default)]
 pub(crate) struct Promotions {
     /// The Raft ids of the voters in the log's newest membership, which may be uncommitted.

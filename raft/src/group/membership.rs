@@ -20,6 +20,7 @@
 //! replacement.
 
 use super::handle::Group;
+use super::outcome::ReadRefused;
 use crate::adapter::config;
 use crate::adapter::log_store::blocking;
 use crate::{Member, Role};
@@ -157,6 +158,23 @@ fn next_step(
     Step::Replace(target.voters.clone())
 }
 
+/// The reason why a step towards a membership has not completed.
+#[derive(Debug, thiserror::Error)]
+pub enum StepError {
+    /// This replica does not lead, or could not confirm that it does.
+    #[error(transparent)]
+    NotLeading(ReadRefused),
+    /// The successor has not taken over.
+    #[error("leadership transfer failed: {0:?}")]
+    Transfer(ReadRefused),
+    /// openraft has rejected the change, or has stopped.
+    #[error(transparent)]
+    Rejected(Box<dyn std::error::Error + Send + Sync>),
+    /// The change may still be committed.
+    #[error("the membership change was not committed by the deadline")]
+    TimedOut,
+}
+
 impl Group {
     /// Takes one step towards the membership `target` if this replica is leader, and returns that
     /// step. On return, the step has either completed or has an unknown outcome, which the next
@@ -165,10 +183,12 @@ impl Group {
         &'a self,
         target: &'a Membership,
         deadline: Instant,
-    ) -> BoxFuture<'a, Result<Step, String>> {
+    ) -> BoxFuture<'a, Result<Step, StepError>> {
         async move {
             if !matches!(self.role(), Role::Leading { .. }) {
-                return Err("this replica is not the leader".to_owned());
+                return Err(StepError::NotLeading(ReadRefused::NotLeader {
+                    leader: self.leader(),
+                }));
             }
             let (mut step, planned_from) = self.plan(target);
             if let Step::Replace(voters) = &step
@@ -184,14 +204,12 @@ impl Group {
                 // leadership first.
                 Step::Done => {
                     let confirmed = self.linearize(deadline).await;
-                    return confirmed.map(|_| step).map_err(|error| error.to_string());
+                    return confirmed.map(|_| step).map_err(StepError::NotLeading);
                 }
                 Step::Settle | Step::CatchUp(_) => return Ok(step),
                 Step::HandOver(successor) => {
                     let result = self.transfer_leader(successor.node).await;
-                    return result
-                        .map(|()| step)
-                        .map_err(|error| format!("leadership transfer failed: {error:?}"));
+                    return result.map(|()| step).map_err(StepError::Transfer);
                 }
                 Step::Add(learners) => {
                     let node = |member: &Member| (member.raft_id(), EmptyNode::default());
@@ -213,10 +231,8 @@ impl Group {
             });
             match timeout_at(deadline, change).await {
                 Ok(Ok(_)) => Ok(step),
-                Ok(Err(error)) => Err(error.to_string()),
-                Err(_elapsed) => {
-                    Err("the membership change was not committed by the deadline".into())
-                }
+                Ok(Err(error)) => Err(StepError::Rejected(error.into())),
+                Err(_elapsed) => Err(StepError::TimedOut),
             }
         }
         .boxed()

@@ -9,12 +9,12 @@ use crate::NodeId;
 use crate::adapter::append::{catch_up_bytes, has_produced_records, promotes, request_bytes};
 use crate::adapter::codec::{self, RpcKind};
 use crate::adapter::config::{LogId, Types, Vote, log_id, position};
-use crate::adapter::full_followers::DISK_FULL;
 use crate::adapter::log_store::blocking;
 use crate::adapter::messages::{
     AppendReply, MarkerReply, TransferMessage, TransferRefusal, VoteMessage, VoteReply,
 };
-use crate::adapter::promotion::{DISK_LOW, fits_learner};
+use crate::adapter::promotion::fits_learner;
+use crate::adapter::refusal::Refusal;
 use crate::role::RoleEvent;
 use crate::transport::{Handler, HandlerResult, ProtocolViolation};
 use bytes::Bytes;
@@ -216,7 +216,7 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
     // The remaining disk space is reserved for writes needed to free space: trims, votes, metadata
     // and commits. Transaction markers may use it too, because a trim cannot overtake them.
     if request.entries.iter().any(has_produced_records) && !group.log.accepts_records() {
-        return reject(DISK_FULL);
+        return codec::encode_reply::<()>(Err(Refusal::DiskFull), None);
     }
     let permit = match catch_up_bytes(&request) {
         Some(bytes) if !group.replica.is_voter(group.member) => {
@@ -227,7 +227,7 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
     };
     // This follows the wait for the permit, during which other new replicas use up space.
     if is_copy_without_space(group, &request) {
-        return reject(DISK_LOW);
+        return codec::encode_reply::<()>(Err(Refusal::DiskLow), None);
     }
     let AppendEntriesRequest { vote, leader_commit, .. } = request;
     let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
@@ -270,7 +270,7 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
             }
         }
     }
-    codec::encode_reply(result.map_err(|error| error.to_string()), store_time)
+    codec::encode_reply(result.map_err(Refusal::declined), store_time)
 }
 
 /// Returns whether a request has records for a learner whose disk is too low for them.
@@ -300,10 +300,10 @@ fn with_group_name<T>(
 }
 
 fn encode_result<T: Serialize>(result: Result<T, impl Display>) -> Vec<Bytes> {
-    codec::encode_reply(result.map_err(|error| error.to_string()), None)
+    codec::encode_reply(result.map_err(Refusal::declined), None)
 }
 
 /// Encodes a rejection with the given reason.
 pub(crate) fn reject(reason: impl Display) -> Vec<Bytes> {
-    codec::encode_reply::<()>(Err(reason.to_string()), None)
+    codec::encode_reply::<()>(Err(Refusal::declined(reason)), None)
 }

@@ -5,6 +5,7 @@ use super::rules::{Report, Running};
 use crate::adapter::codec::{RpcKind, decode_reply, encode_reply};
 use crate::adapter::differences::Differences;
 use crate::adapter::log_store::blocking;
+use crate::adapter::refusal::Refusal;
 use crate::group::handle::Group;
 use crate::group::state::GroupHealth;
 use crate::role::Role;
@@ -60,7 +61,7 @@ pub(crate) async fn serve(
 }
 
 fn frame<T: Serialize>(result: io::Result<T>) -> Vec<Bytes> {
-    let head = encode_reply(result.map_err(|error| error.to_string()), None).concat();
+    let head = encode_reply(result.map_err(Refusal::declined), None).concat();
     let len = u32::try_from(head.len()).expect("a head is limited by the codec");
     vec![Bytes::copy_from_slice(&len.to_be_bytes()), head.into()]
 }
@@ -157,7 +158,7 @@ impl Peer<'_> {
         let len = usize::try_from(reply.try_get_u32().ok()?).ok()?;
         let (head, _) = decode_reply(reply.get(..len)?).ok()?;
         let head =
-            head.inspect_err(|why| tracing::debug!(%group, %node, why, "cannot read a replica"));
+            head.inspect_err(|why| tracing::debug!(%group, %node, %why, "cannot read a replica"));
         Some((head.ok()?, reply.slice(len..)))
     }
 }

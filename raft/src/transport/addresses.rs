@@ -15,14 +15,18 @@ use tokio::time::timeout;
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// A failed connection attempt.
-#[derive(Debug)]
-pub(super) struct DialError {
-    pub(super) cause: Cause,
-    pub(super) reason: String,
+#[derive(Debug, thiserror::Error)]
+#[error("{reason}")]
+pub struct DialError {
+    /// How the attempt has failed.
+    pub cause: Cause,
+    /// The description for the log.
+    pub reason: String,
 }
 
+/// The way in which a connection attempt has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Cause {
+pub enum Cause {
     /// The peer rejected the handshake.
     Rejected(RejectionCode),
     /// The peer aborted the handshake when it received this node's proof.

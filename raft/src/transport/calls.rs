@@ -202,10 +202,10 @@ impl PendingCalls {
     }
 
     /// Completes a call with the peer's reply. A reply to a cancelled call is ignored.
-    pub(super) fn complete(&self, correlation: u64, result: Result<Bytes, String>) {
+    pub(super) fn complete(&self, correlation: u64, result: Result<Bytes, CallError>) {
         let mut state = self.lock();
         if let Some(sender) = state.written.remove(&correlation) {
-            self.deliver(sender, result.map_err(|reason| self.unanswered(reason)));
+            self.deliver(sender, result);
         }
         if self.written_max.is_some() {
             self.writer_wakeup.notify_one();
@@ -319,7 +319,7 @@ impl PendingCalls {
         CallError::NotSent { to: self.to, why: reason }
     }
 
-    fn unanswered(&self, reason: String) -> CallError {
+    pub(super) fn unanswered(&self, reason: String) -> CallError {
         CallError::Unanswered { to: self.to, why: reason }
     }
 

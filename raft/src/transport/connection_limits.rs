@@ -1,5 +1,6 @@
 //! Total and per-address limits on inbound connections, so that no single host can exhaust them.
 
+use super::handshake::HandshakeRejection;
 use super::limits::Limits;
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
@@ -92,14 +93,19 @@ impl<K: Copy + Eq + Hash> EstablishedConnections<K> {
     }
 
     /// Checks that the limits allow another connection.
-    pub(super) fn check_capacity(&self, key: K, from: IpAddr) -> Result<(), String> {
+    pub(super) fn check_capacity(&self, key: K, from: IpAddr) -> Result<(), HandshakeRejection> {
         self.check(key, from, self.total_max, self.per_address_max)
     }
 
     /// Checks that an optional connection leaves half of each limit to those that peers need.
-    pub(super) fn check_spare_capacity(&self, key: K, from: IpAddr) -> Result<(), String> {
-        self.check(key, from, self.total_max / 2, self.per_address_max / 2)
-            .map_err(|reason| format!("{reason} for additional data connections"))
+    pub(super) fn check_spare_capacity(
+        &self,
+        key: K,
+        from: IpAddr,
+    ) -> Result<(), HandshakeRejection> {
+        self.check(key, from, self.total_max / 2, self.per_address_max / 2).map_err(|full| {
+            HandshakeRejection::not_admitted(format!("{full} for additional data connections"))
+        })
     }
 
     fn check(
@@ -108,7 +114,7 @@ impl<K: Copy + Eq + Hash> EstablishedConnections<K> {
         from: IpAddr,
         total_max: usize,
         per_address_max: usize,
-    ) -> Result<(), String> {
+    ) -> Result<(), HandshakeRejection> {
         let by_key = self.lock();
         if by_key.contains_key(&key) {
             return Ok(());
@@ -116,10 +122,10 @@ impl<K: Copy + Eq + Hash> EstablishedConnections<K> {
         let from_address = by_key.values().filter(|(address, _)| *address == from).count();
         if by_key.len() >= total_max || from_address >= per_address_max {
             let total = by_key.len();
-            return Err(format!(
+            return Err(HandshakeRejection::not_admitted(format!(
                 "too many peer connections: {total} are open, {from_address} of them from {from}; the limits \
                  are {total_max} in total and {per_address_max} per address"
-            ));
+            )));
         }
         Ok(())
     }
@@ -191,6 +197,7 @@ mod tests {
             connections
                 .check_capacity("c", address(1))
                 .unwrap_err()
+                .reason
                 .contains("2 of them from 10.0.0.1")
         );
         assert_eq!(

@@ -125,7 +125,10 @@ pub(super) async fn dial(
 
 /// Checks that a node at some address of `name` accepts this node, and that none rejects it
 /// finally. The inner error is the reason for a rejection.
-pub(super) async fn probe(local: &LocalNodeContext, name: &str) -> io::Result<Result<(), String>> {
+pub(super) async fn probe(
+    local: &LocalNodeContext,
+    name: &str,
+) -> io::Result<Result<(), DialError>> {
     let addresses = local.network.resolve(name, local.limits.handshake_timeout).await?;
     let hello = &local.hello(NodeId::WHOEVER, Uuid::nil());
     let attempts = addresses.into_iter().map(|address| async move {
@@ -141,7 +144,7 @@ pub(super) async fn probe(local: &LocalNodeContext, name: &str) -> io::Result<Re
     }
     let DialError { cause, reason } = summarize(failures, None);
     match cause {
-        Cause::Rejected(_) | Cause::OlderVersion => Ok(Err(reason)),
+        Cause::Rejected(_) | Cause::OlderVersion => Ok(Err(DialError { cause, reason })),
         Cause::SecretRefused => Err(io::Error::new(io::ErrorKind::PermissionDenied, reason)),
         Cause::Io(kind) => Err(io::Error::new(kind, reason)),
     }
@@ -254,7 +257,7 @@ async fn read_replies(
                     MessageRole::Reply => calls.complete(message.correlation, Ok(message.body)),
                     MessageRole::Failure => {
                         let reason = String::from_utf8_lossy(&message.body).into_owned();
-                        calls.complete(message.correlation, Err(reason));
+                        calls.complete(message.correlation, Err(calls.unanswered(reason)));
                     }
                     MessageRole::GoAway => {
                         is_draining = true;

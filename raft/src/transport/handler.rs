@@ -1,6 +1,6 @@
 //! The interface through which the upper layer handles peer requests.
 
-use super::handshake::Hello;
+use super::handshake::{HandshakeRejection, Hello};
 use super::lane::ConnectionClass;
 use super::node_id::NodeId;
 use bytes::Bytes;
@@ -44,7 +44,7 @@ pub type HandlerResult = Result<Vec<Bytes>, ProtocolViolation>;
 pub trait Handler: Send + Sync + 'static {
     /// Decides whether the peer may connect. The rejection reason is logged locally and is not sent
     /// to the peer.
-    fn admit(&self, hello: &Hello) -> Result<(), String>;
+    fn admit(&self, hello: &Hello) -> Result<(), HandshakeRejection>;
     /// Handles one request.
     fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, HandlerResult>;
     /// Returns whether `node` may be a member of the group although the local log does not list it,

@@ -130,12 +130,20 @@ impl RejectionCode {
 }
 
 /// A rejected handshake.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
 pub struct HandshakeRejection {
     /// The coarse reason, which is all that the acceptor sends.
     pub code: RejectionCode,
     /// The description for the local log.
     pub reason: String,
+}
+
+impl HandshakeRejection {
+    /// Rejects a peer that has reached the right node, but may not connect to it.
+    pub fn not_admitted(reason: String) -> Self {
+        Self { code: RejectionCode::NotAdmitted, reason }
+    }
 }
 
 impl Hello {

@@ -156,8 +156,7 @@ impl Listener {
                 self.connections.check_capacity(key, from)
             }
         };
-        let admitted = self.handler.admit(hello).and_then(|()| check_capacity());
-        admitted.map_err(|reason| HandshakeRejection { code: RejectionCode::NotAdmitted, reason })
+        self.handler.admit(hello).and_then(|()| check_capacity())
     }
 
     /// Rejects a second live process with the same node id. One of the two runs on a copy of the

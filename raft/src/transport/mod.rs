@@ -60,6 +60,7 @@ mod tasks;
 mod tls;
 mod wire;
 
+pub use addresses::{Cause, DialError};
 pub use call_error::CallError;
 pub(crate) use calls::OutboundRequest;
 pub use counters::Counters;
@@ -72,6 +73,7 @@ pub use limits::*;
 pub use local::PeerEvent;
 pub use network::{Endpoint, Network, Socket, Stream};
 pub use node_id::NodeId;
+pub use presence::Unreachable;
 pub use probe::Probe;
 pub use secret::ClusterSecret;
 pub use tls::{NODE_NAME, PeerTls, Secured, begins_with_tls};
@@ -193,7 +195,7 @@ impl Transport {
 
     /// Checks whether the node at `address` accepts this node. The inner error is its reason for
     /// rejecting it.
-    pub async fn probe(&self, address: &str) -> io::Result<Result<(), String>> {
+    pub async fn probe(&self, address: &str) -> io::Result<Result<(), DialError>> {
         dialler::probe(&self.local, address).await
     }
 
@@ -214,10 +216,10 @@ impl Transport {
     }
 
     /// Returns `Ok` if the peer is connected, and the last connection error otherwise.
-    pub fn reachable(&self, node: NodeId) -> Result<(), String> {
+    pub fn reachable(&self, node: NodeId) -> Result<(), Unreachable> {
         match self.peers.get(node) {
             Some(peer) => peer.reachable(),
-            None => Err("the peer's address is unknown".into()),
+            None => Err(Unreachable::UnknownAddress),
         }
     }
 

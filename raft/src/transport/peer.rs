@@ -6,6 +6,7 @@ use super::handshake::{HandshakeRejection, Hello};
 use super::lane::{ConnectionClass, PerClass};
 use super::local::{LocalNodeContext, PeerEvent};
 use super::node_id::NodeId;
+use super::presence::Unreachable;
 use super::presence::{ConnectionEffect, PeerLiveness};
 use std::collections::BTreeMap;
 use std::io;
@@ -57,7 +58,7 @@ impl Peers {
     /// Returns the currently unreachable peers, with the addresses tried and the errors.
     pub(super) fn unreachable(&self) -> Vec<(NodeId, String)> {
         let by_id = self.by_id.read().expect("nothing panics under this lock");
-        let failure = |peer: &Arc<Peer>| Some((peer.node, peer.reachable().err()?));
+        let failure = |peer: &Arc<Peer>| Some((peer.node, peer.reachable().err()?.to_string()));
         by_id.values().filter_map(failure).collect()
     }
 
@@ -300,7 +301,7 @@ impl Peer {
         self.liveness().is_connected(class)
     }
 
-    pub(super) fn reachable(&self) -> Result<(), String> {
+    pub(super) fn reachable(&self) -> Result<(), Unreachable> {
         self.liveness().reachable()
     }
 

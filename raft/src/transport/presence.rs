@@ -41,6 +41,20 @@ enum LivenessState {
     Down,
 }
 
+/// The reason why a peer has no control connection.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Unreachable {
+    /// Nothing has named an address of the peer.
+    #[error("the peer's address is unknown")]
+    UnknownAddress,
+    /// The first connection attempt is in progress.
+    #[error("not connected yet")]
+    Dialling,
+    /// The connection was lost, or all addresses have failed in the ways described.
+    #[error("{0}")]
+    Broken(String),
+}
+
 /// The significance of a new connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ConnectionEffect {
@@ -95,11 +109,11 @@ impl PeerLiveness {
 
     /// Returns `Ok` if the control connection is up, and its last error otherwise. That connection
     /// carries the heartbeats, so it detects failures first.
-    pub(super) fn reachable(&self) -> Result<(), String> {
+    pub(super) fn reachable(&self) -> Result<(), Unreachable> {
         match &self.links.control {
             LinkState::Connected => Ok(()),
-            LinkState::Broken(reason) => Err(reason.clone()),
-            LinkState::Dialling => Err("not connected yet".into()),
+            LinkState::Broken(reason) => Err(Unreachable::Broken(reason.clone())),
+            LinkState::Dialling => Err(Unreachable::Dialling),
         }
     }
 
@@ -147,13 +161,13 @@ mod tests {
     #[test]
     fn peer_reachability_follows_its_control_connection() {
         let mut liveness = PeerLiveness::default();
-        assert_eq!(liveness.reachable(), Err("not connected yet".into()));
+        assert_eq!(liveness.reachable(), Err(Unreachable::Dialling));
         liveness.on_connected(Control);
         assert_eq!(liveness.reachable(), Ok(()));
         liveness.on_broken(Data, "reset");
         assert_eq!(liveness.reachable(), Ok(()));
         liveness.on_broken(Control, "silent");
-        assert_eq!(liveness.reachable(), Err("silent".into()));
+        assert_eq!(liveness.reachable(), Err(Unreachable::Broken("silent".into())));
     }
 
     #[test]

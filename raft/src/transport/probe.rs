@@ -1,6 +1,7 @@
 //! A manually driven peer connection, for tools and tests that send messages a transport would
 //! never send.
 
+use super::addresses::{Cause, DialError};
 use super::dialler::connect_with;
 use super::frame::{FrameBuilder, FrameDecoder, Message, MessageRole};
 use super::handshake::{self, HandshakeResponse, Hello};
@@ -33,7 +34,7 @@ impl Probe {
         class: ConnectionClass,
         hello: &Hello,
         secret: &ClusterSecret,
-    ) -> io::Result<Result<Self, String>> {
+    ) -> io::Result<Result<Self, DialError>> {
         Self::connect_with_tls(None, address, class, hello, secret).await
     }
 
@@ -44,7 +45,7 @@ impl Probe {
         class: ConnectionClass,
         hello: &Hello,
         secret: &ClusterSecret,
-    ) -> io::Result<Result<Self, String>> {
+    ) -> io::Result<Result<Self, DialError>> {
         let connecting = connect_with(&OutboundNetwork::Tcp, tls, hello.to, address);
         Self::handshake_over(connecting, class, hello, secret).await
     }
@@ -56,7 +57,7 @@ impl Probe {
         (address, class): (&str, ConnectionClass),
         hello: &Hello,
         secret: &ClusterSecret,
-    ) -> io::Result<Result<Self, String>> {
+    ) -> io::Result<Result<Self, DialError>> {
         let outbound = OutboundNetwork::Simulated(network);
         Self::handshake_over(connect_with(&outbound, tls, hello.to, address), class, hello, secret)
             .await
@@ -68,7 +69,7 @@ impl Probe {
         class: ConnectionClass,
         hello: &Hello,
         secret: &ClusterSecret,
-    ) -> io::Result<Result<Self, String>> {
+    ) -> io::Result<Result<Self, DialError>> {
         let attempt = async {
             let mut socket = connecting.await?;
             let secret = handshake_secret(&socket, secret);
@@ -76,8 +77,11 @@ impl Probe {
                 HandshakeResponse::Accepted => {
                     Ok(Self { socket, decoder: FrameDecoder::default(), next_correlation: 0 })
                 }
-                HandshakeResponse::Rejected(rejection) => Err(rejection.reason),
-                HandshakeResponse::OlderVersion => Err("the peer runs an older version".to_owned()),
+                HandshakeResponse::Rejected(rejection) => Err(rejection.into()),
+                HandshakeResponse::OlderVersion => Err(DialError {
+                    cause: Cause::OlderVersion,
+                    reason: "the peer runs an older version".to_owned(),
+                }),
             })
         };
         let timed_out = |_elapsed| io::Error::new(io::ErrorKind::TimedOut, "handshake timed out");

@@ -34,7 +34,7 @@ pub trait PeerTls: fmt::Debug + Send + Sync + 'static {
     fn connector(&self) -> TlsConnector;
     /// Returns the node that `certificate` identifies, or the reason why it does not belong to a
     /// node of this cluster.
-    fn node_of(&self, certificate: &CertificateDer<'_>) -> Result<NodeId, String>;
+    fn node_of(&self, certificate: &CertificateDer<'_>) -> io::Result<NodeId>;
     /// Returns whether plaintext peers are also accepted, while the cluster migrates to TLS.
     fn takes_plain(&self) -> bool;
     /// Waits until a peer's certificate chain is no longer valid, and returns the reason. The
@@ -157,9 +157,9 @@ pub(super) fn until_invalid<'a>(
 }
 
 fn certificate_node(tls: &Arc<dyn PeerTls>, stream: &Secured<Socket>) -> io::Result<NodeId> {
-    let certificate = stream.certificate().ok_or_else(|| "the peer sent no certificate".to_owned());
-    let node = certificate.and_then(|certificate| tls.node_of(certificate));
-    node.map_err(|reason| io::Error::new(io::ErrorKind::PermissionDenied, reason))
+    let missing = || io::Error::other("the peer sent no certificate");
+    let node = stream.certificate().ok_or_else(missing).and_then(|it| tls.node_of(it));
+    node.map_err(|error| io::Error::new(io::ErrorKind::PermissionDenied, error))
 }
 
 /// Maps a TLS validation failure to `PermissionDenied` so that it is logged as a warning.

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use raft::transport::HandshakeRejection;
 use raft::transport::{
     CallError, ClusterSecret, ConnectionClass, Handler, HandlerResult, Hello, Limits, NodeId,
     ProtocolViolation, Request, Transport, TransportOptions,
@@ -152,9 +153,14 @@ impl Drop for RunningGuard<'_> {
 }
 
 impl Handler for RecordingHandler {
-    fn admit(&self, hello: &Hello) -> Result<(), String> {
+    fn admit(&self, hello: &Hello) -> Result<(), HandshakeRejection> {
         self.hellos.lock().unwrap().push(hello.clone());
-        self.rejection.lock().unwrap().clone().map_or(Ok(()), Err)
+        self.rejection
+            .lock()
+            .unwrap()
+            .clone()
+            .map(HandshakeRejection::not_admitted)
+            .map_or(Ok(()), Err)
     }
 
     fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, HandlerResult> {

@@ -25,7 +25,8 @@ async fn next_event(events: &mut broadcast::Receiver<PeerEvent>) -> PeerEvent {
 
 /// Waits until node 2 is unreachable from node 1 with an error that contains `fragment`.
 async fn wait_unreachable(one: &TestNode, fragment: &str) {
-    let has_error = || one.transport.reachable(TWO).is_err_and(|error| error.contains(fragment));
+    let has_error =
+        || one.transport.reachable(TWO).is_err_and(|error| error.to_string().contains(fragment));
     wait_until(fragment, has_error).await;
 }
 
@@ -60,7 +61,7 @@ async fn handler_rejection_hides_its_reason_from_the_peer_and_can_be_lifted() {
     two.handler.set_rejection(Some("node 1 is known with disk 4711"));
     one.transport.set_peer(TWO, &two.transport.local_address().to_string());
     wait_unreachable(&one, "see its log for the reason").await;
-    assert!(!one.transport.reachable(TWO).unwrap_err().contains("4711"));
+    assert!(!one.transport.reachable(TWO).unwrap_err().to_string().contains("4711"));
     let received = two.handler.hellos().pop().unwrap();
     assert_eq!(received, Hello { run: received.run, ..hello(&one) });
 

@@ -65,7 +65,7 @@ pub use access::{Principal, is_secure_url};
 pub use cluster::BLOCKING_AGE_MS;
 pub use cluster::{
     Cluster, ClusterBootstrap, Created, LedPartition, MetadataQuorum, MoveRequest, NewTopic,
-    PartitionMove, ReplicaAssignment,
+    PartitionMove, ReplicaAssignment, Unready,
 };
 pub use cluster::{MetadataRecovery, MetadataReport, check_rejoin, rejoin_metadata, unknown_logs};
 pub use cluster::{QUEUE_TOPICS_MAX, REPLICATION_FACTORS, record_recovery};
@@ -82,7 +82,7 @@ pub use lag::{ConnectionReads, ReadStarts};
 pub use limits::LimitUse;
 pub use loss::{AcceptedLoss, Losses};
 pub use metrics::Metrics;
-pub use monitor::{EventGap, EventPosition, Timeline};
+pub use monitor::{EventGap, EventPosition, GapReason, Timeline};
 pub use monitor::{LAG_SERIES_MAX, Monitor, RequestView};
 pub use queues::PartitionDetails;
 pub use queues::{

@@ -50,6 +50,8 @@ use super::transactions::{
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use protocol::levels::ERROR_DETAILS_LEVEL;
+use raft::transport::HandshakeRejection;
 use raft::transport::{Handler, HandlerResult, Hello, Request};
 use raft::{GroupId, NodeId};
 use server_core::error::{Error, ErrorKind};
@@ -343,10 +345,11 @@ fn check_self_registration(call: &Register, from: NodeId, disk: Uuid) -> Result<
 }
 
 impl Handler for PeerService {
-    fn admit(&self, hello: &Hello) -> Result<(), String> {
+    fn admit(&self, hello: &Hello) -> Result<(), HandshakeRejection> {
         // Empty nodes with the ids of removed initial members could bootstrap a second cluster.
         if let Some(components) = self.components().filter(|_| hello.cluster.is_nil()) {
-            components.router.image().check_not_removed(hello.from).map_err(|it| it.message)?;
+            let is_member = components.router.image().check_not_removed(hello.from);
+            is_member.map_err(|removed| HandshakeRejection::not_admitted(removed.message))?;
         }
         self.peers.admit(hello)
     }
@@ -379,7 +382,10 @@ impl Handler for PeerService {
         async move {
             let stages = Stages::since(std::time::Instant::now());
             let result = stages.scope(self.dispatch(request)).await;
-            let reply = result.unwrap_or_else(|error| encode_not_served(&error));
+            let reply = result.unwrap_or_else(|error| {
+                let image = self.components().map(|components| components.router.image());
+                encode_not_served(&error, image.is_some_and(|it| it.has_level(ERROR_DETAILS_LEVEL)))
+            });
             Ok(with_stages(&stages, reply))
         }
         .boxed()

@@ -7,6 +7,7 @@
 mod explain;
 mod explicit;
 mod file;
+mod invalid_flag;
 mod listener;
 mod live;
 mod plain_value;
@@ -30,6 +31,7 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 pub use explain::{ExplainedSetting, explain, setting_names};
 pub use explicit::ExplicitSettings;
 pub use file::SettingsFile;
+pub use invalid_flag::InvalidFlag;
 pub use listener::KafkaListener;
 pub use live::{ClusterSettings, LIVE, LiveConfig, check_live};
 pub use plain_value::plain_value;
@@ -422,7 +424,7 @@ fn flags() -> Command {
     flags_with_variables().mut_args(|flag| flag.env(None::<&'static str>))
 }
 
-fn milliseconds(text: &str) -> Result<Duration, String> {
+fn milliseconds(text: &str) -> Result<Duration, units::InvalidQuantity> {
     units::milliseconds(text).map(Duration::from_millis)
 }
 
@@ -652,16 +654,20 @@ fn is_host_port(address: &str) -> bool {
 const LIMIT_MAX: usize = 1 << 31;
 
 impl FromStr for InitialMember {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
-        let (id, peer) =
-            text.split_once('=').ok_or_else(|| format!("{text:?} is not ID=HOST:PORT"))?;
-        let id = id.parse().map_err(|error| format!("{text:?}: id {id:?}: {error}"))?;
+    type Err = InvalidFlag;
+    fn from_str(text: &str) -> Result<Self, InvalidFlag> {
+        let member = || text.to_owned();
+        let (id, peer) = text.split_once('=').ok_or_else(|| InvalidFlag::Member(member()))?;
+        let id = id.parse().map_err(|cause| InvalidFlag::MemberId {
+            member: member(),
+            id: id.to_owned(),
+            cause,
+        })?;
         if id == 0 {
-            return Err(format!("{text:?}: ids begin at 1"));
+            return Err(InvalidFlag::MemberZero(member()));
         }
         if !is_host_port(peer) {
-            return Err(format!("{text:?}: {peer:?} is not HOST:PORT"));
+            return Err(InvalidFlag::MemberAddress { member: member(), peer: peer.to_owned() });
         }
         Ok(Self { id, peer: peer.to_owned() })
     }

@@ -1,7 +1,7 @@
 //! The error returned to clients: a kind from the shared error table, with the details of the
 //! failure.
 
-pub use protocol::{ErrorKind, ErrorProperties, WriteOutcome};
+pub use protocol::{ErrorCause, ErrorKind, ErrorProperties, WriteOutcome};
 
 use axum::body::Body;
 use axum::http::StatusCode;
@@ -9,6 +9,7 @@ use axum::response::{IntoResponse, Response};
 use protocol::InvalidValue;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::ops::Range;
 use std::time::Duration;
 
 /// An error to be returned to a client.
@@ -25,6 +26,18 @@ pub struct Error {
     pub retry_after: Option<Duration>,
     /// The sequence number or epoch that an idempotent producer needs in order to continue.
     pub due: Option<ExpectedProducerState>,
+    /// Release 0.6.0 decodes the other fields only, so a reply carries these after the error. An
+    /// error that is part of a successful reply arrives without them.
+    #[serde(skip)]
+    pub details: ErrorDetails,
+}
+
+/// The facts about an error on which a caller may act. Any of them may be missing.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ErrorDetails {
+    pub cause: Option<ErrorCause>,
+    /// The offsets of which no copy is left. Never empty, and known at both ends.
+    pub lost: Option<Range<u64>>,
 }
 
 /// The value that the partition expected from an idempotent producer.
@@ -38,8 +51,15 @@ pub enum ExpectedProducerState {
 
 impl Error {
     /// Creates an error with a kind and a message.
-    pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into(), range: None, retry_after: None, due: None }
+    pub fn new(kind: ErrorKind, message: impl fmt::Display) -> Self {
+        Self {
+            kind,
+            message: message.to_string(),
+            range: None,
+            retry_after: None,
+            due: None,
+            details: ErrorDetails::default(),
+        }
     }
 
     /// Attaches the valid offset range, `start..end`.
@@ -60,6 +80,13 @@ impl Error {
     #[must_use]
     pub fn with_expected(mut self, expected: ExpectedProducerState) -> Self {
         self.due = Some(expected);
+        self
+    }
+
+    /// Attaches the cause.
+    #[must_use]
+    pub fn with_cause(mut self, cause: ErrorCause) -> Self {
+        self.details.cause = Some(cause);
         self
     }
 
@@ -94,4 +121,10 @@ impl From<InvalidValue> for Error {
     fn from(InvalidValue { kind, message }: InvalidValue) -> Self {
         Self::new(kind, message)
     }
+}
+
+/// Joins the messages of an error and of its sources, for libraries that name the cause last.
+pub fn with_causes(error: &dyn std::error::Error) -> String {
+    let causes = std::iter::successors(error.source(), |cause| cause.source());
+    causes.fold(error.to_string(), |message, cause| format!("{message}: {cause}"))
 }

@@ -5,6 +5,8 @@
 //! small](is_small). For a larger state, an apply checks only what its entry has touched, so that
 //! filling a machine to its limits does not take quadratic time.
 
+use std::panic::Location;
+
 /// Whether this build checks invariants. Fuzz targets are exempt, because they make up checkpoints
 /// and entries that no node writes.
 const ENABLED: bool = cfg!(debug_assertions) && !cfg!(fuzzing);
@@ -12,15 +14,36 @@ const ENABLED: bool = cfg!(debug_assertions) && !cfg!(fuzzing);
 /// The number of items up to which a state is checked in full after each apply.
 const SMALL_ITEMS_MAX: usize = 64;
 
-/// The result of a check. An error names the object and the rule that it violates.
-pub(crate) type CheckResult = Result<(), String>;
+/// An invariant that does not hold.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{description}")]
+pub(crate) struct Violation {
+    /// The check that has failed, which identifies the invariant.
+    pub(crate) check: &'static Location<'static>,
+    /// Names the object and the rule that it violates.
+    pub(crate) description: String,
+}
+
+impl Violation {
+    #[track_caller]
+    pub(crate) fn new(description: String) -> Self {
+        Self { check: Location::caller(), description }
+    }
+
+    /// Names the object that contains the violating one.
+    pub(crate) fn within(self, object: impl std::fmt::Display) -> Self {
+        Self { description: format!("{object}: {self}"), ..self }
+    }
+}
+
+pub(crate) type CheckResult = Result<(), Violation>;
 
 /// Returns an error with a formatted message unless the condition holds.
 macro_rules! ensure {
     ($condition:expr, $($message:tt)+) => {{
         let holds: bool = $condition;
         if !holds {
-            return Err(format!($($message)+));
+            return Err($crate::invariants::Violation::new(format!($($message)+)));
         }
     }};
 }
@@ -51,7 +74,7 @@ pub(crate) fn enforce(check: impl FnOnce() -> CheckResult) {
     if are_enabled()
         && let Err(violation) = check()
     {
-        panic!("invariant violated: {violation}");
+        panic!("invariant violated: {violation} (checked at {})", violation.check);
     }
 }
 
@@ -73,7 +96,7 @@ pub(crate) mod testing {
         for (expected, corrupt) in corruptions {
             let mut state = valid();
             corrupt(&mut state);
-            let violation = check(&state).expect_err(expected);
+            let violation = check(&state).expect_err(expected).description;
             assert!(violation.contains(expected), "expected {expected:?} in {violation:?}");
         }
     }

@@ -1,12 +1,10 @@
-//! The message that names lost offsets. Brokers of different versions exchange errors, so an error
-//! cannot gain a field, and code that needs the offsets takes them from this text.
+//! The parts of a partition of which no copy is left, and the errors that name them.
 
+use crate::error::Error;
 use std::ops::Range;
 
 /// The number of offsets that are skipped if the end of a log is unknown, so that none is reused.
 pub const SKIPPED_OFFSETS: u32 = 100_000_000;
-
-const NO_COPY: &str = " are damaged, and no copy is left";
 
 /// A part of a partition of which no replica has a copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,17 +28,17 @@ impl LostPart {
             _ => format!("offsets {start} to {}", end - 1),
         };
         format!(
-            "{subject}{NO_COPY}; accept the loss with \
+            "{subject} are damaged, and no copy is left; accept the loss with \
              `ottla topic discard {topic} -p {partition} --offset {start}`"
         )
     }
-}
 
-/// Returns the lost offsets that a message names, if it names both ends.
-pub fn offsets_in(message: &str) -> Option<Range<u64>> {
-    let (_, offsets) = message.split_once(NO_COPY)?.0.rsplit_once("offsets ")?;
-    let (first, last) = offsets.split_once(" to ")?;
-    Some(first.parse().ok()?..last.parse::<u64>().ok()?.checked_add(1)?)
+    /// Lets the receiver of `error` skip this part, if both of its ends are known.
+    pub fn attach_to(&self, mut error: Error) -> Error {
+        error.details.lost =
+            Some(self.offsets.clone()).filter(|it| !it.is_empty() && it.end < u64::MAX);
+        error
+    }
 }
 
 /// Returns the union of ranges, in order.
@@ -52,15 +50,18 @@ pub fn merged(ranges: impl IntoIterator<Item = Range<u64>>) -> Vec<Range<u64>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::error::ErrorKind;
 
     #[test]
-    fn a_message_yields_its_offsets_only_if_both_ends_are_known() {
+    fn an_error_carries_the_offsets_only_if_both_ends_are_known() {
         for (offsets, is_known) in
             [(0..1, true), (30..40, true), (5..5, false), (5..u64::MAX, false)]
         {
-            let text = LostPart { offsets: offsets.clone() }.describe("offsets", 2);
+            let part = LostPart { offsets: offsets.clone() };
+            let text = part.describe("offsets", 2);
             assert!(text.ends_with(&format!("discard offsets -p 2 --offset {}`", offsets.start)));
-            assert_eq!(offsets_in(&format!("offsets-2: {text}")), is_known.then_some(offsets));
+            let error = part.attach_to(Error::new(ErrorKind::PartitionBroken, text));
+            assert_eq!(error.details.lost, is_known.then_some(offsets));
         }
     }
 }

@@ -39,8 +39,8 @@ pub struct ReadRecord {
     pub headers: Vec<(String, Option<Vec<u8>>)>,
 }
 
-/// Parses the records of a body, or returns the error message.
-pub fn records(body: Body, text: &str) -> Result<Vec<ReadRecord>, String> {
+/// Parses the records of a body.
+pub fn records(body: Body, text: &str) -> Result<Vec<ReadRecord>, Error> {
     let owned = |bytes: &[u8]| bytes.to_vec();
     let mut records = Vec::new();
     let on_record = |record: IncomingRecord<'_>| {
@@ -68,7 +68,7 @@ pub fn records(body: Body, text: &str) -> Result<Vec<ReadRecord>, String> {
             reader.parse_document(text.as_bytes())
         }
     };
-    let count = result.map_err(|error| error.message)?;
+    let count = result?;
     assert_eq!(count, records.len(), "the reader's count must match the records it emitted");
     Ok(records)
 }

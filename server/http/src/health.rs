@@ -14,6 +14,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde::Serialize;
+use server_broker::Unready;
 use server_core::error::{Error, ErrorKind};
 use std::sync::LazyLock;
 
@@ -81,10 +82,11 @@ async fn readyz_caught_up(State(state): State<HttpState>) -> (StatusCode, Json<R
     readiness(state.broker.cluster().ready_and_caught_up().await)
 }
 
-fn readiness(check: Result<(), Vec<String>>) -> (StatusCode, Json<Readiness>) {
+fn readiness(check: Result<(), Vec<Unready>>) -> (StatusCode, Json<Readiness>) {
     match check {
         Ok(()) => (StatusCode::OK, Json(Readiness { ready: true, reasons: Vec::new() })),
         Err(reasons) => {
+            let reasons = reasons.iter().map(ToString::to_string).collect();
             (StatusCode::SERVICE_UNAVAILABLE, Json(Readiness { ready: false, reasons }))
         }
     }

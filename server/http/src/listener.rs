@@ -16,10 +16,12 @@ use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
+use protocol::PLAINTEXT_REJECTION;
 use raft::transport::{Endpoint, Secured, Socket as Connection, begins_with_tls};
 use server_broker::{Identity, LoginPolicy};
 use server_core::client_limits::Caller;
 use server_core::memory::ReadMemory;
+use server_core::security::tls::is_about_certificate;
 use server_core::security::tls::{Chain, until_invalid};
 use std::convert::Infallible;
 use std::io;
@@ -45,8 +47,6 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum delay before closing a connection that exceeds the connection rate quota. It slows
 /// the client's retries.
 const REJECTION_DELAY_MAX: Duration = Duration::from_secs(1);
-/// The response body for a plaintext request to a TLS-only port.
-const PLAINTEXT_REJECTION: &str = "this port requires HTTPS\n";
 /// The number of HTTP/2 streams that a connection may open beyond its request limit. These streams
 /// get a 429.
 const EXTRA_STREAMS: usize = 32;
@@ -137,9 +137,7 @@ async fn serve_connection(
     let (tracker, stream) = match evicted.run_until_cancelled(Box::pin(handshake)).await {
         Some(Ok(Ok(secured))) => secured,
         // The client sees only a TLS alert, so the operator needs the reason.
-        Some(Ok(Err(error)))
-            if error.to_string().contains("certificate") && state.callers.should_log() =>
-        {
+        Some(Ok(Err(error))) if is_about_certificate(&error) && state.callers.should_log() => {
             tracing::warn!(%from, "a TLS handshake failed: {error}");
             return;
         }

@@ -10,7 +10,9 @@ use axum::http::{
 };
 use axum::response::IntoResponse;
 use serde::Serialize;
-use server_core::error::{Error, ErrorKind, ErrorProperties, ExpectedProducerState, WriteOutcome};
+use server_core::error::{
+    Error, ErrorCause, ErrorKind, ErrorProperties, ExpectedProducerState, WriteOutcome,
+};
 use std::time::Duration;
 use storage::planted;
 
@@ -65,6 +67,17 @@ pub(super) struct ErrorBody<'a> {
     /// For a fenced producer, the epoch that fenced it, as in the `Producer-Epoch` header.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) producer_epoch: Option<i16>,
+    /// For some errors, `tiered_storage` if the tier cannot be read, or `needs_force` if a forced
+    /// request would go on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub(super) cause: Option<ErrorCause>,
+    /// For a read that fails because no copy of some records is left, the first of their offsets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) first_lost_offset: Option<u64>,
+    /// The last of these offsets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) last_lost_offset: Option<u64>,
 }
 
 /// A refusal of the schema registry.
@@ -194,6 +207,9 @@ impl ErrorRenderContext {
             high_watermark: error.range.map(|(_, end)| end),
             expected_seq,
             producer_epoch,
+            cause: error.details.cause,
+            first_lost_offset: error.details.lost.as_ref().map(|lost| lost.start),
+            last_lost_offset: error.details.lost.as_ref().map(|lost| lost.end.saturating_sub(1)),
         };
         let rendered = if self.content_type == PROBLEM_JSON {
             let title = StatusCode::from_u16(row.status).ok();

@@ -8,7 +8,6 @@ use protocol::kafka::ErrorCode;
 use server_broker::{ClassicError, NotServed};
 use server_core::coordinator::classic::ClassicRejection;
 use server_core::error::{Error, ErrorKind};
-use server_core::loss;
 
 /// The first version of `InitProducerId` that knows `PRODUCER_FENCED` (KIP-588).
 const FENCED_INIT_VERSION_MIN: i16 = 4;
@@ -89,7 +88,7 @@ pub(super) fn of_not_served(failure: &NotServed) -> ErrorCode {
 /// Returns the code of a partition that could not be read.
 pub(super) fn of_fetch(failure: &NotServed) -> ErrorCode {
     // Clients retry `KAFKA_STORAGE_ERROR` silently and for ever, but pass this code on.
-    if matches!(failure, NotServed::Failed(error) if loss::offsets_in(&error.message).is_some()) {
+    if matches!(failure, NotServed::Failed(error) if error.details.lost.is_some()) {
         return ErrorCode::CORRUPT_MESSAGE;
     }
     of_not_served(failure)

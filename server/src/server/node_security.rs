@@ -4,6 +4,7 @@ use raft::NodeId;
 use raft::transport::PeerTls;
 use server_broker::{Broker, ClusterBootstrap, LoginPolicy, is_secure_url};
 use server_core::config::Config;
+use server_core::security::NameMapping;
 use server_core::security::Tls;
 use server_core::security::folder::FirstAdmin;
 use server_core::security::jwt::ExpectedClaims;
@@ -34,9 +35,8 @@ impl NodeSecurity {
     pub(super) fn read(config: &Config) -> io::Result<Self> {
         let Some(folder) = &config.secure else { return Ok(Self::default()) };
         let invalid = |reason: String| io::Error::new(io::ErrorKind::InvalidInput, reason);
-        let names = config.certificate_names.parse();
-        let names =
-            names.map_err(|reason: String| invalid(format!("certificate-names: {reason}")))?;
+        let names = config.certificate_names.parse::<NameMapping>();
+        let names = names.map_err(|reason| invalid(format!("certificate-names: {reason}")))?;
         let provider = match &config.oidc_issuer {
             Some(issuer) if !is_secure_url(issuer) => {
                 return Err(invalid(format!("oidc-issuer {issuer:?} is not an https URL")));

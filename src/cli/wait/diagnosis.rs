@@ -280,7 +280,12 @@ mod tests {
 
     fn silence() -> Evidence {
         let obstacle = Some(NoResponseCause::Silence);
-        let error = Error::Lost(NoResponse { why: String::new(), obstacle, before: None });
+        let error = Error::Lost(NoResponse {
+            why: String::new(),
+            obstacle,
+            before: None,
+            connect_error: None,
+        });
         Evidence { cluster: Err(error), topics: Vec::new() }
     }
 

@@ -86,7 +86,8 @@ pub(crate) fn finish(result: Result<Exit, Failure>) -> Result<Exit, Failure> {
     result.map_err(|mut failure| {
         if let Some((cause, found_at)) = diagnosis
             && found_at.elapsed() < DIAGNOSIS_AGE_MAX
-            && failure.is_timeout()
+            && failure.exit == Exit::Unavailable
+            && failure.is_unanswered
         {
             failure.message = format!("{}; {}", failure.message, escape_line(&cause));
         }

@@ -8,6 +8,7 @@ use crate::commands::held_back;
 use client::{Consumer, Error, Isolation};
 use futures::future::try_join_all;
 use protocol::TopicPartition;
+use protocol::api::GroupStatus;
 use protocol::api::HeldPartition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -69,9 +70,6 @@ impl DrainEndOffsets {
                     .collect::<BTreeSet<_>>()
                     == assigned
             });
-        Ok(has_target_assignment && group.state == STABLE_STATE)
+        Ok(has_target_assignment && GroupStatus::parse(&group.state) == GroupStatus::Stable)
     }
 }
-
-/// The state of a group in which every member has its target assignment.
-const STABLE_STATE: &str = "stable";

@@ -5,6 +5,7 @@ use crate::cli::size::Size;
 use client::{Call, Client};
 use futures::future::join_all;
 use protocol::api::ClusterView;
+use server_core::memory::LimitSource;
 use server_core::memory::MemoryLimit;
 use server_core::process;
 
@@ -15,13 +16,14 @@ const USED_PERCENT_MAX: u64 = 90;
 
 pub(super) fn check_machine() -> Finding {
     let limit = MemoryLimit::of_system();
-    let free = process::available_memory().filter(|_| limit.source == "machine");
+    let free = process::available_memory().filter(|_| limit.source == LimitSource::Machine);
     let detail = free.map(|free| format!(", of which {} are free", Size(free))).unwrap_or_default();
     let finding = Finding::new("memory", format!("the limit is {limit}{detail}"));
     if limit.bytes < MemoryLimit::BYTES_MIN {
         let advice = format!("a node needs at least {} MiB", MemoryLimit::BYTES_MIN >> 20);
         finding.with_advice(Level::Problem, advice)
-    } else if limit.source == "assumed" || free.is_some_and(|free| free < FREE_BYTES_MIN) {
+    } else if limit.source == LimitSource::Assumed || free.is_some_and(|free| free < FREE_BYTES_MIN)
+    {
         finding.with_advice(
             Level::Note,
             "set --memory-limit-bytes to the memory that the node may use",

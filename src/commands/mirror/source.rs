@@ -2,6 +2,7 @@
 
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
+use crate::cli::hint::Flags;
 use crate::cli::size;
 use crate::cli::{probe, wait};
 use crate::commands::connection::client_for;
@@ -68,7 +69,8 @@ fn kafka_addresses(from: &str) -> Result<Vec<String>, Failure> {
 
 /// Parses the value of `--throttle`.
 pub(super) fn parse_rate(text: &str) -> Result<NonZeroU64, String> {
-    let bytes = size::parse(text.strip_suffix("/s").unwrap_or(text))?;
+    let bytes =
+        size::parse(text.strip_suffix("/s").unwrap_or(text)).map_err(|error| error.to_string())?;
     NonZeroU64::new(bytes).ok_or_else(|| "expected more than 0 bytes per second".to_owned())
 }
 
@@ -95,14 +97,14 @@ async fn connect_ottla(from: &str, target: &RemoteCluster) -> Result<RemoteClust
 async fn source_failure(failure: Failure, client: &Client) -> Failure {
     let mut failure = probe::explain(failure, client, "--from").await;
     failure.message = format!("the source: {}", failure.message);
-    match failure.hint.clone() {
-        Some(hint) if hint.contains("--server") => {
+    match (failure.hinted_flags, failure.hint.clone()) {
+(Flags::Server, Some(_)) => {
             failure.hint("--from accepts a comma-separated list of brokers; for Kafka, write kafka://HOST:PORT")
         }
-        Some(hint) if hint.contains("--ca") || hint.contains("--credentials") => failure.hint(format!(
+        (Flags::Security, Some(hint)) => failure.hint(format!(
             "{hint}. For the source, save these flags with `ottla context add`, and pass the context's name to --from"
         )),
-        Some(_) | None => failure,
+        (Flags::None, _) | (_, None) => failure,
     }
 }
 

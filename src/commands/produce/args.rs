@@ -311,7 +311,7 @@ fn parse_separator(text: &str) -> Result<String, String> {
 }
 
 fn parse_batch_bytes(text: &str) -> Result<usize, String> {
-    match text.parse().or_else(|_has_unit| size::parse(text))? {
+    match text.parse().or_else(|_has_unit| size::parse(text)).map_err(|error| error.to_string())? {
         0 => Err("a batch must have at least 1 byte".to_owned()),
         bytes => Ok(usize::try_from(bytes).unwrap_or(usize::MAX)),
     }

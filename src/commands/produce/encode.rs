@@ -156,7 +156,7 @@ impl FieldEncoder {
 
 fn parse_form<'a>(field: &str, json: &'a str) -> Result<DecodedForm<'a>, Failure> {
     let json = serde_json::from_str(json).map_err(|error| error.to_string());
-    json.and_then(|json| DecodedForm::parse(field, json))
+    json.and_then(|json| DecodedForm::parse(field, json).map_err(|error| error.to_string()))
         .map_err(|reason| Failure::new(Exit::Failed, reason))
 }
 

@@ -180,11 +180,8 @@ fn explain(error: Error) -> Failure {
         Some(code::INCOMPATIBLE) => {
             "change the schema, or the level with `ottla schema compatibility SUBJECT --set LEVEL`"
         }
-        Some(code::NOT_PERMITTED) if failure.message.ends_with("force=true") => {
-            "pass --force to import beside the existing versions"
-        }
-        Some(code::NOT_PERMITTED) if failure.message.contains(" mode") => {
-            "`ottla schema mode` shows and changes the mode of a subject or of the registry"
+        Some(code::NOT_PERMITTED) => {
+            "if the mode forbids this, `ottla schema mode` shows and changes it"
         }
         _ => return failure,
     };

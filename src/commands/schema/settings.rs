@@ -104,7 +104,14 @@ pub(super) async fn mode(
 ) -> Result<Exit, Failure> {
     let query = if args.force { "?force=true" } else { "" };
     let change = MODE.change(&args.scope, args.set.as_deref(), query);
-    MODE.run(args.scope.subject.as_deref(), change, registry, output).await
+    let needs_empty =
+        !args.force && args.set.is_some_and(|mode| mode.eq_ignore_ascii_case("import"));
+    MODE.run(args.scope.subject.as_deref(), change, registry, output).await.map_err(|failure| {
+        if needs_empty && failure.error_code == Some(code::NOT_PERMITTED) {
+            return failure.hint("pass --force to import beside the existing versions");
+        }
+        failure
+    })
 }
 
 impl Setting {

@@ -40,7 +40,7 @@ fn format_table(records: &[CertificateRecord]) -> String {
     let mut table = Table::new(["KIND", "NAME", "STATE", "EXPIRES", "CA", "SERIAL"]);
     for record in records {
         table.row([
-            record.kind.to_owned(),
+            record.kind.to_string(),
             record.name.clone(),
             format!("{:?}", record.state).to_lowercase(),
             format_date(record.expires),

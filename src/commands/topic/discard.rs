@@ -4,6 +4,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::position;
+use client::ErrorCause;
 use client::{Call, Client};
 use protocol::TopicName;
 use reqwest::Method;
@@ -76,7 +77,7 @@ pub(super) async fn run(
     };
     let call = Call::new(Method::POST, path).json(&body).repeatable();
     let discarded: Discarded = match output.with_spinner("discarding", client.call(&call)).await {
-        Err(error) if error.to_string().contains("force the discard") => {
+        Err(error) if error.error_cause() == Some(ErrorCause::NeedsForce) => {
             return Err(Failure::from(error).hint("to force it, add --force"));
         }
         response => response?.json()?,

@@ -6,7 +6,7 @@ use client::{Call, Client};
 use protocol::api::TopicView;
 use serde::Deserialize;
 use server_broker::{PartitionTierStatus, UnreadableOffsets};
-use server_core::tier::STALE_GENERATION;
+use server_core::tier::LocationProblem;
 
 /// The tiered partitions of a topic whose leaders have responded, and their problems.
 #[derive(Default)]
@@ -23,7 +23,7 @@ struct TieringView {
 #[derive(Deserialize)]
 struct NodeTiering {
     node: u64,
-    error: Option<String>,
+    error: Option<LocationProblem>,
     partitions: Vec<PartitionTierStatus>,
 }
 
@@ -52,7 +52,7 @@ impl TopicTiering {
     }
 
     fn add(&mut self, status: NodeTiering) {
-        let is_unusable = status.error.as_ref().is_some_and(|it| !it.starts_with(STALE_GENERATION));
+        let is_unusable = matches!(status.error, Some(LocationProblem::Unusable(_)));
         if let Some(error) = &status.error {
             let effect = if is_unusable { "cannot use the tier location: " } else { "" };
             self.warnings.push(format!("node {} {effect}{error}", status.node));

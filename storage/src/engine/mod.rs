@@ -61,14 +61,6 @@ pub(crate) struct ListedSegment {
     pub(crate) is_sealed: bool,
 }
 
-/// What opening a log does if durable entries of its last segment are corrupt.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum OnCorruption {
-    Fail,
-    /// Discards the first corrupt entry and all later ones.
-    Truncate,
-}
-
 /// An error while recovering a segment. The message includes the file, the byte position and the
 /// reason.
 #[derive(Debug, thiserror::Error)]
@@ -110,16 +102,6 @@ pub trait Engine: Send + Sync + 'static {
         segment: SegmentId,
         known: KnownSegmentState,
     ) -> Result<Vec<Header>, RecoverError>;
-
-    /// Recovers a segment like [`Engine::recover`], but truncates it at the first corrupt frame,
-    /// even if durable entries are lost. By default, corruption remains an error.
-    fn salvage(
-        &self,
-        segment: SegmentId,
-        known: KnownSegmentState,
-    ) -> Result<Vec<Header>, RecoverError> {
-        self.recover(segment, known)
-    }
 
     /// Opens a sealed segment for reads without scanning it; checks no more than its size.
     fn open_sealed(&self, segment: SegmentId, base_offset: Offset) -> Result<(), RecoverError>;

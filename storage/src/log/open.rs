@@ -24,9 +24,7 @@ use super::summaries::{load_batch_bytes, remove_summaries};
 use super::tail_cache::TailCache;
 use super::terms::Terms;
 use super::watermarks::Watermarks;
-use crate::engine::{
-    Engine, KnownSegmentState, ListedSegment, OnCorruption, RecoverError, SegmentId,
-};
+use crate::engine::{Engine, KnownSegmentState, ListedSegment, RecoverError, SegmentId};
 use crate::fault::with_log_name;
 use crate::state::group_key;
 use crate::{FlushPolicy, GroupId, Index, Marker, Offset, Roll, State, Table, codec};
@@ -41,10 +39,9 @@ impl LogCore {
         shared: &Arc<SharedLogResources<LogCore>>,
         group: GroupId,
         name: &str,
-        on_corruption: OnCorruption,
     ) -> io::Result<Arc<Self>> {
         let _span = tracing::error_span!("opening", log = name).entered();
-        let inner = LogOpener::load(shared, group, on_corruption).and_then(LogOpener::finish);
+        let inner = LogOpener::load(shared, group).and_then(LogOpener::finish);
         let inner = inner.map_err(|error| with_log_name(name, &error))?;
         let core = Arc::new(Self::new(group, name, Arc::clone(shared), inner));
         core.restore_damage()?;
@@ -65,23 +62,15 @@ struct LogOpener<'a> {
     rows: BTreeMap<Index, SegmentRow>,
     /// The index after the last entry that is known to have been durable.
     durable_mark: Option<Index>,
-    on_corruption: OnCorruption,
 }
 
 impl<'a> LogOpener<'a> {
-    fn load(
-        shared: &'a Arc<SharedLogResources<LogCore>>,
-        group: GroupId,
-        on_corruption: OnCorruption,
-    ) -> io::Result<Self> {
+    fn load(shared: &'a Arc<SharedLogResources<LogCore>>, group: GroupId) -> io::Result<Self> {
         let state = &shared.state;
         let purged = load_purged(state, group)?;
         let rows = load_rows(state, group)?;
-        let durable_mark = match on_corruption {
-            OnCorruption::Fail => durable_mark(state, group)?,
-            OnCorruption::Truncate => None,
-        };
-        Ok(Self { shared, group, purged, rows, durable_mark, on_corruption })
+        let durable_mark = durable_mark(state, group)?;
+        Ok(Self { shared, group, purged, rows, durable_mark })
     }
 
     fn finish(mut self) -> io::Result<Inner> {
@@ -164,11 +153,7 @@ impl<'a> LogOpener<'a> {
         }
         // Read the modification time before recovery writes to the file.
         let written_ms = engine.written_ms(segment)?.unwrap_or_else(|| self.shared.clock.now_ms());
-        let headers = match (self.on_corruption, next_first) {
-            (OnCorruption::Truncate, None) => engine.salvage(segment, known),
-            (OnCorruption::Fail, _) | (_, Some(_)) => engine.recover(segment, known),
-        };
-        let headers = headers.map_err(recover_to_io_error)?;
+        let headers = engine.recover(segment, known).map_err(recover_to_io_error)?;
         let mut active = ActiveSegmentMeta::from_headers(first, base_offset, &headers);
         active.appended_ms = Some(written_ms);
         if next_first.is_some() {
@@ -197,8 +182,7 @@ impl<'a> LogOpener<'a> {
     /// mark decides that more exactly.
     fn has_lost_end(&self, segment: SegmentId) -> io::Result<bool> {
         let closed_at: Option<Marker> = load_note(&self.shared.state, self.group, Note::ClosedAt)?;
-        let is_checked = self.on_corruption == OnCorruption::Fail && closed_at.is_none();
-        Ok(is_checked && self.shared.engine.has_lost_end(segment)?)
+        Ok(closed_at.is_none() && self.shared.engine.has_lost_end(segment)?)
     }
 
     fn check_contiguous(&self, catalogue: &Catalogue, first: Index) -> io::Result<()> {

@@ -61,7 +61,7 @@ pub(super) fn open(dir: &Path, cache_bytes: usize) -> io::Result<Opened> {
         Ok(((summary, matches), tables)) => {
             seal::judge(seal, summary.writes, matches, durable).map(|()| (tables, summary))
         }
-        Err(error) if Fault::of(&error) == Fault::Damaged => Err(error.to_string()),
+        Err(error) if Fault::of(&error) == Fault::Damaged => Err(seal::Damage::Unreadable(error)),
         Err(error) => return Err(error),
     };
     let (tables, mut summary) = match verified {

@@ -3,6 +3,7 @@
 pub mod comments;
 pub mod cycles;
 pub mod dependencies;
+pub mod errors;
 pub mod examples;
 pub mod files;
 pub mod sabotage;

@@ -420,7 +420,7 @@ impl PeerTls for TrustAnyPeer {
         self.0.connector()
     }
 
-    fn node_of(&self, _: &rustls::pki_types::CertificateDer<'_>) -> Result<NodeId, String> {
+    fn node_of(&self, _: &rustls::pki_types::CertificateDer<'_>) -> std::io::Result<NodeId> {
         Ok(NodeId(1))
     }
 
@@ -464,7 +464,7 @@ async fn a_node_certificate_authenticates_only_its_own_node() {
         .await
         {
             Ok(Ok(_probe)) => Ok(()),
-            Ok(Err(reason)) => Err(reason),
+            Ok(Err(rejection)) => Err(rejection.reason),
             Err(error) => Err(error.to_string()),
         }
     };

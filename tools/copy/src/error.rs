@@ -3,6 +3,7 @@
 use client::NoResponseCause;
 use server_core::error::WriteOutcome;
 use server_core::security::terminal::escape_line;
+use std::ops::Range;
 
 /// The category of an [`Error`], from which a copy decides whether to retry, to plan again or to
 /// give up.
@@ -76,6 +77,11 @@ impl Error {
             return Self { message, error_code: self.error_code, ..other };
         }
         Self { message, ..self }
+    }
+
+    /// Returns the offsets of which the cluster has no copy left, if it has named them.
+    pub(crate) fn lost_offsets(&self) -> Option<Range<u64>> {
+        self.request_error.as_ref()?.lost_offsets()
     }
 
     fn has_unknown_outcome(&self) -> bool {

@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use hyper::client::conn::http1::handshake;
 use hyper_util::rt::TokioIo;
 use jepsen::fault::{AttackTarget, Login};
+use raft::transport::DialError;
 use raft::transport::{ConnectionClass, Hello, Network, PeerTls, Probe, Stream};
 use raft::{ClusterSecret, NodeId};
 use reqwest::{Body, Method, Response, StatusCode};
@@ -201,7 +202,7 @@ impl AttackTarget for AttackPorts<'_> {
         class: ConnectionClass,
         hello: &Hello,
         tls: Option<&Arc<dyn PeerTls>>,
-    ) -> io::Result<Result<Probe, String>> {
+    ) -> io::Result<Result<Probe, DialError>> {
         let address = address_of(NodeId(node.into()), self.peer_port).to_string();
         let endpoint = Arc::clone(&self.outside.endpoint);
         let secret = ClusterSecret::new(SECRET.as_bytes());

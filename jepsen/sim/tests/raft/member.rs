@@ -1,6 +1,7 @@
 //! A node of the simulated cluster: a machine and the process that currently runs on it.
 
 use futures::future::{BoxFuture, FutureExt};
+use raft::transport::HandshakeRejection;
 use raft::transport::{Endpoint, Handler, HandlerResult, Hello, Request};
 use raft::{ClusterSecret, Group, GroupSpec, Node, NodeId, NodeOptions, PipelineCounters, Timing};
 use raft_testkit::invariants::History;
@@ -45,7 +46,7 @@ pub struct SimNode {
 struct EchoHandler;
 
 impl Handler for EchoHandler {
-    fn admit(&self, _hello: &Hello) -> Result<(), String> {
+    fn admit(&self, _hello: &Hello) -> Result<(), HandshakeRejection> {
         Ok(())
     }
     fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, HandlerResult> {

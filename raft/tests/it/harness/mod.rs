@@ -2,7 +2,9 @@
 //! node has its own runtime, so it can be killed like a process, dropping all its tasks and sockets
 //! at once.
 
+
 use futures::future::{BoxFuture, FutureExt, join_all};
+use raft::transport::HandshakeRejection;
 use raft::transport::{ClusterSecret, Handler, HandlerResult, Hello, Request};
 use raft::{
     Group, GroupId, GroupSpec, Membership, Node, NodeId, NodeOptions, Offset, Outcome, Role, Step,
@@ -51,7 +53,7 @@ pub async fn wait_until<T>(condition: &str, mut check: impl AsyncFnMut() -> Opti
 struct EchoHandler;
 
 impl Handler for EchoHandler {
-    fn admit(&self, _hello: &Hello) -> Result<(), String> {
+    fn admit(&self, _hello: &Hello) -> Result<(), HandshakeRejection> {
         Ok(())
     }
     fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, HandlerResult> {

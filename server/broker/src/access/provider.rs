@@ -7,10 +7,10 @@ use parking_lot::RwLock;
 use reqwest::Url;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use server_core::error::with_causes;
 use server_core::security::jwt::{self, ExpectedClaims, InvalidToken, KeySet, VerifiedToken};
-use server_core::security::tls::client_for;
+use server_core::security::tls::{NoRootCertificates, client_for};
 use server_core::tasks::blocking;
-use std::iter::successors;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -56,6 +56,25 @@ pub(super) enum TokenError {
     Invalid(String),
     /// The token's key is unknown and the provider is unavailable, so the token may be valid.
     ProviderUnavailable,
+}
+
+/// Why the keys could not be fetched.
+#[derive(Debug, thiserror::Error)]
+enum FetchError {
+    #[error(transparent)]
+    NoRoots(#[from] NoRootCertificates),
+    #[error(transparent)]
+    Interrupted(#[from] tokio::task::JoinError),
+    #[error("{address}: {}", with_causes(.cause))]
+    Request { address: String, cause: reqwest::Error },
+    #[error("{address}: more than {RESPONSE_BYTES_MAX} bytes")]
+    TooLarge { address: String },
+    #[error("{address}: {cause}")]
+    Malformed { address: String, cause: serde_json::Error },
+    #[error("its discovery document names the issuer {0:?}")]
+    OtherIssuer(String),
+    #[error("its jwks_uri {0:?} is not https")]
+    InsecureKeys(String),
 }
 
 /// The required fields of the provider's discovery document.
@@ -120,6 +139,7 @@ impl Provider {
 
     async fn refresh(&self, fetches: &mut KeyFetchAttempts) {
         let failure = self.fetch().await.map(|keys| *self.keys.write() = keys).err();
+        let failure = failure.map(|error| error.to_string());
         let issuer = &self.expected.issuer;
         match &failure {
             _ if failure == fetches.failure => {}
@@ -131,41 +151,40 @@ impl Provider {
         (fetches.finished_at, fetches.failure) = (Some(Instant::now()), failure);
     }
 
-    async fn fetch(&self) -> Result<KeySet, String> {
+    async fn fetch(&self) -> Result<KeySet, FetchError> {
         let issuer = &self.expected.issuer;
         let discovery_url =
             format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
         let discovery: DiscoveryDocument = self.get(&discovery_url).await?;
         if discovery.issuer != *issuer {
-            return Err(format!("its discovery document names the issuer {:?}", discovery.issuer));
+            return Err(FetchError::OtherIssuer(discovery.issuer));
         }
         if !is_secure_url(&discovery.jwks_uri) {
-            return Err(format!("its jwks_uri {:?} is not https", discovery.jwks_uri));
+            return Err(FetchError::InsecureKeys(discovery.jwks_uri));
         }
         self.get(&discovery.jwks_uri).await
     }
 
-    async fn get<T: DeserializeOwned>(&self, address: &str) -> Result<T, String> {
-        let describe_error = |error: reqwest::Error| {
-            let error = error.without_url();
-            let causes = successors(Some::<&dyn std::error::Error>(&error), |it| (*it).source());
-            causes.fold(address.to_owned(), |message, cause| format!("{message}: {cause}"))
+    async fn get<T: DeserializeOwned>(&self, address: &str) -> Result<T, FetchError> {
+        let failed = |error: reqwest::Error| FetchError::Request {
+            address: address.to_owned(),
+            cause: error.without_url(),
         };
         // Fetches are rare, and a new client picks up root certificates that were installed since
         // the last one.
         let url = address.to_owned();
-        let http = blocking(move || client_for(&url, REQUEST_TIMEOUT)).await;
-        let http = http.map_err(|error| error.to_string())??;
-        let response = http.get(address).send().await.map_err(describe_error)?;
-        let mut response = response.error_for_status().map_err(describe_error)?;
+        let http = blocking(move || client_for(&url, REQUEST_TIMEOUT)).await??;
+        let response = http.get(address).send().await.map_err(failed)?;
+        let mut response = response.error_for_status().map_err(failed)?;
         let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(describe_error)? {
+        while let Some(chunk) = response.chunk().await.map_err(failed)? {
             body.extend_from_slice(&chunk);
             if body.len() > RESPONSE_BYTES_MAX {
-                return Err(format!("{address}: more than {RESPONSE_BYTES_MAX} bytes"));
+                return Err(FetchError::TooLarge { address: address.to_owned() });
             }
         }
-        serde_json::from_slice(&body).map_err(|error| format!("{address}: {error}"))
+        serde_json::from_slice(&body)
+            .map_err(|cause| FetchError::Malformed { address: address.to_owned(), cause })
     }
 
     /// Refreshes the keys periodically for the lifetime of the broker.

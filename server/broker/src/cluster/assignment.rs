@@ -70,27 +70,40 @@ impl ReplicaAssignment {
     }
 }
 
-fn check_partition(image: &Image, replicas: &[NodeId], factor: u32) -> Result<(), String> {
+/// Why the brokers of one partition are rejected. The message follows the partition's name.
+#[derive(Debug, thiserror::Error)]
+enum InvalidReplicas {
+    #[error("has {0} replicas; 1, 3 and 5 are allowed")]
+    Count(usize),
+    #[error("has {listed} replicas, but the topic's replication factor is {factor}")]
+    OtherFactor { listed: usize, factor: u32 },
+    #[error("lists broker {0} twice")]
+    Repeated(NodeId),
+    #[error("lists broker {0}, which the cluster does not have")]
+    Unknown(NodeId),
+    #[error("lists broker {broker}, which is {}", .state.name())]
+    Inactive { broker: NodeId, state: BrokerState },
+}
+
+fn check_partition(image: &Image, replicas: &[NodeId], factor: u32) -> Result<(), InvalidReplicas> {
     let listed = replicas.len();
     if !REPLICATION_FACTORS.iter().any(|allowed| count(*allowed) == listed) {
-        return Err(format!("has {listed} replicas; 1, 3 and 5 are allowed"));
+        return Err(InvalidReplicas::Count(listed));
     }
     if listed != count(factor) {
-        return Err(format!(
-            "has {listed} replicas, but the topic's replication factor is {factor}"
-        ));
+        return Err(InvalidReplicas::OtherFactor { listed, factor });
     }
     let mut seen = BTreeSet::new();
-    for broker in replicas {
+    for &broker in replicas {
         if !seen.insert(broker) {
-            return Err(format!("lists broker {broker} twice"));
+            return Err(InvalidReplicas::Repeated(broker));
         }
-        if image.broker(*broker).is_none() {
-            return Err(format!("lists broker {broker}, which the cluster does not have"));
+        if image.broker(broker).is_none() {
+            return Err(InvalidReplicas::Unknown(broker));
         }
-        let state = image.state_of(*broker);
+        let state = image.state_of(broker);
         if state != BrokerState::Active {
-            return Err(format!("lists broker {broker}, which is {}", state.name()));
+            return Err(InvalidReplicas::Inactive { broker, state });
         }
     }
     Ok(())

@@ -11,6 +11,7 @@ use futures::future::join_all;
 use protocol::api::{DifferenceSide, DifferingReplicas, ReplicaDifference};
 use raft::{Difference, Group, GroupId, Member, NodeId, Role, Subject};
 use serde::{Deserialize, Serialize};
+use server_core::error::Error;
 use server_core::metadata::{Image, METADATA_GROUP};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,6 +25,33 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 const REPORTS_MAX: usize = 1000;
 /// The maximum number of differences in the report of one log.
 const REPORTED_DIFFERENCES_MAX: usize = 4;
+
+/// Why a repair from a source replica, which the messages call "it", cannot proceed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RepairObstacle {
+    #[error("it has no replica")]
+    NoReplica,
+    #[error("it was not compared; {0}")]
+    NotCompared(ReplicaDifference),
+    #[error("it has lost records; {0}")]
+    Incomplete(ReplicaDifference),
+    #[error("another replica has data that would be lost, which needs `accept_loss`; {0}")]
+    NeedsConsent(ReplicaDifference),
+    #[error("its replica is being moved away; cancel the move first")]
+    Moving,
+    #[error("it does not respond, or its replica is damaged")]
+    Unhealthy,
+    #[error("it does not follow the leader's log")]
+    Diverged,
+    #[error(
+        "broker {0} does not respond or accepts no new replicas, and no other broker can take \
+         its replica"
+    )]
+    NoSpare(NodeId),
+    /// The metadata could not be read or changed.
+    #[error(transparent)]
+    Metadata(#[from] Error),
+}
 
 /// Requests the differences of the logs that a broker leads.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -187,17 +215,16 @@ impl Cluster {
         group: GroupId,
         source: Member,
         condemned: &BTreeSet<Member>,
-    ) -> Result<(), String> {
+    ) -> Result<(), RepairObstacle> {
         // Stale metadata may list other voters, and so hide a replica that cannot be replaced.
-        let current = self.current_image(Instant::now() + METADATA_TIMEOUT).await;
-        let image = current.map_err(|error| error.message)?;
+        let image = self.current_image(Instant::now() + METADATA_TIMEOUT).await?;
         let voters = image.target_members(group).unwrap_or_default().voters;
         if !voters.contains(&source) {
-            return Err("its replica is being moved away; cancel the move first".to_owned());
+            return Err(RepairObstacle::Moving);
         }
         let reports = self.gather_status(&image, None).await;
         if !reports.is_replica_healthy(source.node, group) {
-            return Err("it does not respond, or its replica is damaged".to_owned());
+            return Err(RepairObstacle::Unhealthy);
         }
         let snapshot = self.snapshot_with_logs(&image, MEASURE_TIMEOUT).await;
         // A node that has just started still counts the brokers as live that it has not reached.
@@ -214,11 +241,7 @@ impl Cluster {
             let can_copy_again =
                 is_ample && responds(&member.node) && snapshot.is_live(&image, member.node);
             if !has_spare && !can_copy_again {
-                return Err(format!(
-                    "broker {} does not respond or accepts no new replicas, and no other broker can \
-                     take its replica",
-                    member.node
-                ));
+                return Err(RepairObstacle::NoSpare(member.node));
             }
         }
         Ok(())
@@ -226,7 +249,7 @@ impl Cluster {
 
     /// Requests the replacement of the next condemned replica of a group that this node leads, once
     /// the previous one is complete.
-    pub(crate) async fn replace_condemned(&self, group: &Group) -> Result<(), String> {
+    pub(crate) async fn replace_condemned(&self, group: &Group) -> Result<(), RepairObstacle> {
         let differences = group.differences();
         let image = self.image();
         let id = group.id();
@@ -243,7 +266,7 @@ impl Cluster {
         }
         self.check_repair(id, group.member(), &BTreeSet::from([next])).await?;
         let request = MoveRequest::Rebuild(vec![(id, next)]);
-        self.try_change(Change::Move(request)).await.map_or(Ok(()), Err)
+        self.try_change(Change::Move(request)).await.map_or(Ok(()), |error| Err(error.into()))
     }
 }
 

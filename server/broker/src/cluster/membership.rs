@@ -1,11 +1,12 @@
 //! Cluster membership. Every node registers itself. The controller bootstraps the cluster, adds new
 //! brokers to the metadata group, and increases the number of voters as the cluster grows.
 
+use super::status::pluralize;
 use super::{Cluster, GetStatus, NodeStartupOptions, Register};
 use crate::planner::voters::{VoterSuitability, choose_voters, widening_swap};
 use crate::routing::NotServed;
 use raft::transport::{HandshakeRejection, RejectionCode};
-use raft::{GroupId, Member, Membership, NodeId, Role, Step};
+use raft::{Member, Membership, NodeId, Role, Step};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{BrokerState, Command, Image, METADATA_GROUP, User, identity};
 use std::collections::BTreeSet;
@@ -248,7 +249,7 @@ impl Cluster {
             Ok(step) => tracing::info!(?step, "changing the membership of the metadata group"),
             Err(error) => {
                 tracing::debug!(
-                    why = error,
+                    why = %error,
                     "cannot change the membership of the metadata group yet"
                 );
             }
@@ -350,46 +351,68 @@ fn is_permanent(error: &Error) -> bool {
     error.kind == ErrorKind::InvalidRequest
 }
 
+/// A reason why this node is not ready to serve. A `String` describes the particular case.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Unready {
+    #[error("{0}")]
+    Halted(String),
+    #[error("this node has not joined a cluster yet")]
+    NotJoined,
+    #[error("{0}")]
+    NoController(String),
+    #[error("{NOT_CAUGHT_UP}")]
+    StaleMetadata,
+    #[error("{0}")]
+    OpeningReplicas(String),
+    #[error("{name} is stopped: {reason}")]
+    ReplicaStopped { name: String, reason: String },
+    #[error("{name} is damaged on this node: {reason}")]
+    ReplicaDamaged { name: String, reason: String },
+    #[error("this node has {} that must still catch up", pluralize(*.0, "replica", "replicas"))]
+    ReplicasBehind(usize),
+    #[error("{0}")]
+    Impaired(String),
+    #[error("disk failure: {0}")]
+    DiskFailed(String),
+    #[error("shutting down")]
+    ShuttingDown,
+}
+
 impl Cluster {
     /// Checks that this node is ready to serve: it has joined, its metadata is current, its
     /// replicas are open and its disk is writable. Otherwise returns the reasons, one sentence
     /// each.
-    pub fn ready(&self) -> Result<(), Vec<String>> {
+    pub fn ready(&self) -> Result<(), Vec<Unready>> {
         let reasons = self.unready_reasons();
         if reasons.is_empty() { Ok(()) } else { Err(reasons) }
     }
 
-    fn unready_reasons(&self) -> Vec<String> {
+    fn unready_reasons(&self) -> Vec<Unready> {
         let image = self.image();
-        let mut reasons = Vec::from_iter(self.membership.halt.get().cloned());
+        let mut reasons = Vec::from_iter(self.membership.halt.get().cloned().map(Unready::Halted));
         // A broker of a new cluster can register before the cluster has its id.
         if image.broker(self.router.id()).is_none() || image.cluster().is_nil() {
-            reasons.push("this node has not joined a cluster yet".to_owned());
+            reasons.push(Unready::NotJoined);
         }
         if self.controller().is_none() {
-            reasons.push(self.describe_quorum_loss(&image));
+            reasons.push(Unready::NoController(self.describe_quorum_loss(&image)));
         } else if !*self.membership.caught_up.borrow() {
-            reasons.push(NOT_CAUGHT_UP.to_owned());
+            reasons.push(Unready::StaleMetadata);
         }
-        reasons.extend(self.replicas.reconciliation_backlog(&image));
-        let broken = self.router.node().broken();
-        let stopped = |(group, reason): &(GroupId, String)| {
-            format!("{} is stopped: {reason}", image.name_of(*group))
-        };
-        reasons.extend(broken.iter().map(stopped));
-        let damaged = self.router.node().damaged();
-        let damaged = damaged.iter().map(|(group, reason)| {
-            format!("{} is damaged on this node: {reason}", image.name_of(*group))
-        });
-        reasons.extend(damaged);
-        reasons.extend(self.describe_impairment());
+        reasons.extend(self.replicas.reconciliation_backlog(&image).map(Unready::OpeningReplicas));
+        for (group, reason) in self.router.node().broken() {
+            reasons.push(Unready::ReplicaStopped { name: image.name_of(group), reason });
+        }
+        for (group, reason) in self.router.node().damaged() {
+            reasons.push(Unready::ReplicaDamaged { name: image.name_of(group), reason });
+        }
+        reasons.extend(self.describe_impairment().map(Unready::Impaired));
         // A full disk does not make the node unready, because it must serve the requests that free
         // space.
-        reasons.extend(
-            self.replicas.store().failure().map(|(_, reason)| format!("disk failure: {reason}")),
-        );
+        reasons
+            .extend(self.replicas.store().failure().map(|(_, reason)| Unready::DiskFailed(reason)));
         if self.membership.stopping.is_cancelled() {
-            reasons.push("shutting down".to_owned());
+            reasons.push(Unready::ShuttingDown);
         }
         reasons
     }

@@ -88,11 +88,13 @@ pub(super) use capacity::open_replicas_max;
 pub use capacity::{connections_max, descriptor_limit};
 pub(super) use certificates::{CheckTlsFiles, GetCertificates};
 pub(super) use condition::GetCondition;
+pub(crate) use differences::RepairObstacle;
 pub(super) use differences::{
     GetDifferences, GetDistrusted, METADATA_LOG, difference_view, move_obstacle,
 };
 pub(super) use halt::{GetForks, check_not_halted};
 pub(super) use in_sync::GetInSync;
+pub use membership::Unready;
 pub(super) use mismatches::GetSharedSettings;
 pub use queue_plans::QUEUE_TOPICS_MAX;
 pub(super) use queue_plans::{QUEUE_PARTITIONS_MAX, QUEUES_MAX, QueueChange, QueueOffsets};

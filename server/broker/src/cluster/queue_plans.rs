@@ -171,8 +171,10 @@ pub(super) fn check_delay(
 /// Validates the cluster-wide defaults of share groups.
 pub(super) fn check_share_defaults(image: &Image, text: &str) -> Result<(), Error> {
     let invalid = |message: String| Error::new(ErrorKind::InvalidSettings, message);
-    image.require_level(QUEUE_EXTENSIONS_LEVEL, share_defaults::NAME).map_err(invalid)?;
-    let defaults = share_defaults::parse(text).map_err(invalid)?;
+    image
+        .require_level(QUEUE_EXTENSIONS_LEVEL, share_defaults::NAME)
+        .map_err(|error| invalid(error.message))?;
+    let defaults = share_defaults::parse(text).map_err(|error| invalid(error.to_string()))?;
     let changes = defaults.into_iter().map(|(name, value)| (name, Some(value))).collect();
     if QueueSettings::default().with(&changes)?.dead_letter_topic.is_some() {
         // Whoever may create a group could copy records into that topic.

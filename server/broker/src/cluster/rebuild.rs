@@ -80,7 +80,7 @@ impl Cluster {
             let plan = requests::plan(&image, &self.snapshot(&image), &request);
             if plan.is_ok_and(|plan| !plan.is_empty()) {
                 if let Some(reason) = self.try_change(Change::Move(request)).await {
-                    tracing::debug!(why = reason, "cannot replace damaged replicas yet");
+                    tracing::debug!(why = reason.message, "cannot replace damaged replicas yet");
                 }
                 sleep(REQUEST_PAUSE).await;
             }

@@ -5,6 +5,7 @@ use super::calls::Change;
 use crate::planner::{self, Condition, Goals, MovePlan, Reason, Snapshot};
 use crate::routing::NotServed;
 use raft::{GroupId, Role};
+use server_core::error::Error;
 use server_core::metadata::{BrokerState, Command, Image, Refusal};
 use server_core::tasks::blocking;
 use std::sync::Arc;
@@ -124,7 +125,8 @@ impl Cluster {
                 && !voters.contains(&broker)
                 && let Some(reason) = self.try_change(Change::RemoveBroker(broker)).await
             {
-                tracing::debug!(%broker, why = reason, "cannot remove a decommissioned broker yet");
+                let why = reason.message;
+                tracing::debug!(%broker, why, "cannot remove a decommissioned broker yet");
             }
         }
     }
@@ -147,9 +149,8 @@ impl Cluster {
     }
 
     /// Requests a change, and returns the error message if it fails.
-    pub(super) async fn try_change(&self, change: Change) -> Option<String> {
-        let result = self.change(change, Instant::now() + CHANGE_TIMEOUT).await;
-        result.err().map(|error| error.message)
+    pub(super) async fn try_change(&self, change: Change) -> Option<Error> {
+        self.change(change, Instant::now() + CHANGE_TIMEOUT).await.err()
     }
 }
 

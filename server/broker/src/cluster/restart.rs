@@ -8,8 +8,8 @@
 //! - A node that is asked to stop can first wait until the others have a quorum without it.
 
 use super::Cluster;
+use super::membership::Unready;
 use super::safety::{CATCH_UP_INTERVAL, CATCH_UP_TIMEOUT, last_entry};
-use super::status::pluralize;
 use raft::{GroupId, NodeId};
 use server_core::tasks::boxed;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +39,7 @@ impl Cluster {
     /// Checks that this node is [ready](Self::ready), and that its replicas have caught up with
     /// their leaders since it started. Otherwise returns the reasons, one sentence each.
     #[boxed]
-    pub async fn ready_and_caught_up(&self) -> Result<(), Vec<String>> {
+    pub async fn ready_and_caught_up(&self) -> Result<(), Vec<Unready>> {
         self.ready()?;
         let CatchUp { is_complete, check_lock } = &self.membership.replica_catch_up;
         if is_complete.load(Ordering::Relaxed) {
@@ -54,10 +54,7 @@ impl Cluster {
                 is_complete.store(true, Ordering::Relaxed);
                 Ok(())
             }
-            count => {
-                let replicas = pluralize(count, "replica", "replicas");
-                Err(vec![format!("this node has {replicas} that must still catch up")])
-            }
+            count => Err(vec![Unready::ReplicasBehind(count)]),
         }
     }
 

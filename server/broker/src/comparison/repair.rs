@@ -8,7 +8,7 @@ use super::Comparisons;
 use super::calls::{Condemned, RepairFrom};
 use super::request::explain_old_leader;
 use super::session::all_members;
-use crate::cluster::difference_view;
+use crate::cluster::{RepairObstacle, difference_view};
 use crate::routing::{NotServed, Serve, Target};
 use protocol::api::ReplicaRepair;
 use raft::{Difference, Member, NodeId};
@@ -56,7 +56,7 @@ impl Comparisons {
                 // A replica that is new or has returned may be the next leader.
                 self.share_differences(&group, &all_members(&group).unwrap_or_default()).await;
                 if let Err(reason) = self.cluster.replace_condemned(&group).await {
-                    tracing::debug!(partition = group.name(), why = reason, "cannot repair yet");
+                    tracing::debug!(partition = group.name(), why = %reason, "cannot repair yet");
                 }
             }
         }
@@ -72,13 +72,13 @@ impl Serve<RepairFrom> for Comparisons {
     ) -> Result<Condemned, NotServed> {
         let group = self.led_group(target)?;
         let members = all_members(&group).ok_or_else(NotServed::no_leader)?;
-        let refuse = |reason: String| {
+        let refuse = |reason: RepairObstacle| {
             let message =
                 format!("cannot repair {} from broker {}: {reason}", target.name, call.source);
             NotServed::from(Error::new(ErrorKind::PolicyViolation, message))
         };
         let source = members.iter().find(|member| member.node == call.source);
-        let source = *source.ok_or_else(|| refuse("it has no replica".to_owned()))?;
+        let source = *source.ok_or_else(|| refuse(RepairObstacle::NoReplica))?;
         self.share_differences(&group, &members).await;
         let condemned =
             condemn(&group.differences().found, source, call.accepts_loss).map_err(refuse)?;
@@ -88,7 +88,7 @@ impl Serve<RepairFrom> for Comparisons {
         self.cluster.check_repair(group.id(), source, &condemned).await.map_err(refuse)?;
         // The source must take over the leadership, which a diverged replica cannot.
         if group.replicas().unwrap_or_default().iter().any(|it| it.member == source && !it.alive) {
-            return Err(refuse("it does not follow the leader's log".to_owned()));
+            return Err(refuse(RepairObstacle::Diverged));
         }
         let nodes: Vec<NodeId> = condemned.iter().map(|member| member.node).collect();
         let is_changed = group.edit_differences(|differences| {
@@ -110,21 +110,19 @@ fn condemn(
     differences: &[Difference],
     source: Member,
     accepts_loss: bool,
-) -> Result<BTreeSet<Member>, String> {
+) -> Result<BTreeSet<Member>, RepairObstacle> {
     let mut condemned = BTreeSet::new();
     for difference in differences {
         let view = difference_view(difference);
         let Some(kept) = difference.sides.iter().find(|side| side.members.contains(&source)) else {
-            return Err(format!("it was not compared; {view}"));
+            return Err(RepairObstacle::NotCompared(view));
         };
         if kept.is_incomplete {
-            return Err(format!("it has lost records; {view}"));
+            return Err(RepairObstacle::Incomplete(view));
         }
         for side in difference.sides.iter().filter(|side| *side != kept) {
             if !accepts_loss && difference.has_data_on(side) {
-                return Err(format!(
-                    "another replica has data that would be lost, which needs `accept_loss`; {view}"
-                ));
+                return Err(RepairObstacle::NeedsConsent(view));
             }
             condemned.extend(&side.members);
         }
@@ -163,8 +161,10 @@ mod tests {
             let found: Vec<_> = differences.split(' ').map(parse).collect();
             let result = condemn(&found, member(source), accepts_loss);
             match expected {
-                Ok(nodes) => assert_eq!(result, Ok(nodes.into_iter().map(member).collect())),
-                Err(reason) => assert!(result.unwrap_err().contains(reason), "{differences}"),
+                Ok(nodes) => assert_eq!(result.unwrap(), nodes.into_iter().map(member).collect()),
+                Err(reason) => {
+                    assert!(result.unwrap_err().to_string().contains(reason), "{differences}");
+                }
             }
         }
         let state = Difference { subject: Subject::State, ..parse("550") };

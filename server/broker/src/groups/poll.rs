@@ -155,7 +155,7 @@ impl ConsumerGroups {
             }
             // A loss does not pass, so a member with nothing else to read must learn of it.
             if let Some(error) = read.error.take()
-                && is_loss(&error)
+                && error.details.lost.is_some()
                 && read
                     .reads
                     .iter()
@@ -405,10 +405,6 @@ impl ConsumerGroups {
         };
         self.call_coordinator(&poll.group, heartbeat, deadline + READ_TIMEOUT).await.map(drop)
     }
-}
-
-fn is_loss(error: &Error) -> bool {
-    server_core::loss::offsets_in(&error.message).is_some()
 }
 
 fn fetch_request(tp: &TopicPartition, from: FetchFrom, bytes_max: usize) -> Fetch {

@@ -366,7 +366,7 @@ impl Healer {
                 // A lost pack has records, although its entry takes no offsets.
                 let may_be_pack = matches!(verdict, Verdict::Lost(damage)
                     if damage.holes.first().is_some_and(|hole| hole.offsets.is_empty()));
-                let named = self.router.describe_loss(*group, None).filter(|_| may_be_pack);
+                let named = self.router.describe_loss(*group).filter(|_| may_be_pack);
                 let text = named.unwrap_or_else(|| self.advice(*group, verdict));
                 *reason = format!("{reason}; {text}");
             }

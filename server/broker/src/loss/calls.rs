@@ -1,5 +1,6 @@
 //! The calls of a discard.
 
+use super::refusal::Refusal;
 use crate::routing::{Call, Lateness, RetrySafety, plain_messages};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -29,7 +30,7 @@ pub(crate) enum Discard {
     /// The replica has no hole there.
     Intact,
     /// The replica has changed nothing, for this reason.
-    Refused(String),
+    Refused(Refusal),
 }
 
 impl Call for DiscardEntries {

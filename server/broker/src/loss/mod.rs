@@ -11,6 +11,7 @@
 
 mod calls;
 mod receipts;
+mod refusal;
 mod replace;
 mod request;
 mod salvage;

@@ -3,6 +3,7 @@
 use super::Losses;
 use super::calls::{AcceptedLoss, Discard, DiscardEntries, HealAt};
 use super::receipts::Receipt;
+use super::refusal::Refusal;
 use super::salvage::salvage;
 use crate::healing::Verdict;
 use crate::routing::{NotServed, Serve, Target, outcome_unknown};
@@ -23,10 +24,6 @@ use tokio::time::{Instant, timeout_at};
 const WRITE_ENTRIES: usize = 4096;
 /// How long a discard waits for the partition to continue. It is then settled in the background.
 const SETTLE_WAIT: Duration = Duration::from_secs(15);
-const FORCE: &str = "to go on anyway, force the discard";
-/// The error of a replica that has not ruled out an intact copy.
-pub(super) const UNCONFIRMED: &str =
-    "the damaged entries may be intact on a replica or in a tier that could not be read";
 
 impl Serve<DiscardEntries> for Arc<Losses> {
     async fn serve(
@@ -47,7 +44,7 @@ impl Serve<DiscardEntries> for Arc<Losses> {
                 losses.router.set_lost(group, Vec::new());
                 reviewed.remove(&group);
                 Box::pin(losses.review(&mut reviewed)).await;
-                let next = losses.router.describe_loss(group, None);
+                let next = losses.router.describe_loss(group);
                 loss.notes.extend(next.map(|next| format!("further damage remains: {next}")));
             }
             drop(reply.send(result));
@@ -102,7 +99,11 @@ impl Losses {
         if planned.is_empty() {
             return self.earlier_discard(group, offset).await;
         }
-        if let Err(reason) = self.check_level().and_then(|()| check(&planned, is_lost, call)) {
+        if let Err(reason) = self
+            .check_level()
+            .map_err(|error| Refusal::Impossible(error.message))
+            .and_then(|()| check(&planned, is_lost, call))
+        {
             return Ok(Discard::Refused(reason));
         }
         // Until it applies an entry of the current leader, a replica may not know of every upload.
@@ -115,7 +116,7 @@ impl Losses {
             None => match Box::pin(self.tiering.stored_list(group)).await {
                 Ok(tier) => tier,
                 Err(_) if call.ignores_silence => None,
-                Err(reason) => return Ok(Discard::Refused(format!("{reason}; {FORCE}"))),
+                Err(error) => return Ok(Discard::Refused(Refusal::Risky(error.message))),
             },
         };
         if let Some(manifest) = tier.as_ref().filter(|it| it.is_active && current.is_none()) {
@@ -137,10 +138,10 @@ impl Losses {
             && !call.ignores_silence
         {
             let (first, last) = (uploaded.start, uploaded.end - 1);
-            return Ok(Discard::Refused(format!(
+            return Ok(Discard::Refused(Refusal::Risky(format!(
                 "the tier has offsets {first} to {last}, and a discard would hide them; they are \
-                 readable once the partition runs, so discard its other damaged offsets; {FORCE}"
-            )));
+                 readable once the partition runs, so discard its other damaged offsets"
+            ))));
         }
         let write = move || {
             io::Result::Ok((replica.runs()?, write(replica, planned, offset, tier.as_deref())?))
@@ -247,23 +248,21 @@ fn omit_uploaded(planned: &mut Vec<Planned>, uploaded_end: u64) {
 }
 
 /// Returns the reason to refuse a discard, if there is one.
-fn check(planned: &[Planned], is_lost: bool, call: DiscardEntries) -> Result<(), String> {
+fn check(planned: &[Planned], is_lost: bool, call: DiscardEntries) -> Result<(), Refusal> {
     if !is_lost && !call.ignores_silence {
-        return Err(format!("{UNCONFIRMED}; {FORCE}"));
+        return Err(Refusal::Unconfirmed);
     }
     if planned.iter().any(|it| it.filling.is_overfull) {
-        return Err(
-            "more transactions may have ended in the damaged entries than these have room \
-                    for, so a discard could expose aborted records; salvage the records with \
-                    `ottla log dump`"
-                .to_owned(),
-        );
+        let reason = "more transactions may have ended in the damaged entries than these have \
+                      room for, so a discard could expose aborted records; salvage the records \
+                      with `ottla log dump`";
+        return Err(Refusal::Impossible(reason.to_owned()));
     }
     let doubts = doubts(planned);
     if doubts.is_empty() || call.accepts_doubts {
         return Ok(());
     }
-    Err(format!("{}; {FORCE}", doubts.join("; ")))
+    Err(Refusal::Risky(doubts.join("; ")))
 }
 
 /// Turns the list of objects into the one that the stand-ins carry, if they need one. It evicts the

@@ -2,13 +2,13 @@
 
 use super::Losses;
 use super::calls::{AcceptedLoss, Discard, DiscardEntries};
-use super::replace::UNCONFIRMED;
+use super::refusal::Refusal;
 use crate::routing::{NotServed, Serve, Target, outcome_unknown};
 use futures::future::BoxFuture;
 use protocol::TopicPartition;
 use protocol::levels::LOSSES_LEVEL;
 use raft::{CallError, NodeId};
-use server_core::error::{Error, ErrorKind};
+use server_core::error::{Error, ErrorCause, ErrorKind};
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -46,7 +46,13 @@ impl Losses {
                 }
             }
             if let Some(reason) = refusal {
-                return Err(error(ErrorKind::IllegalState, &reason));
+                let error = error(ErrorKind::IllegalState, &reason.to_string());
+                return Err(match reason {
+                    Refusal::Unconfirmed | Refusal::Risky(_) => {
+                        error.with_cause(ErrorCause::NeedsForce)
+                    }
+                    Refusal::Impossible(_) => error,
+                });
             }
             if self.router.image().topic(&at.topic)?.settings.is_tiered() {
                 let offsets = self.tiering.discard(at, offset, force, deadline).await?;
@@ -56,7 +62,7 @@ impl Losses {
                 let reason = format!("offset {offset} is not damaged, so nothing is discarded");
                 return Err(error(ErrorKind::IllegalState, &reason));
             }
-            self.check_level().map_err(|reason| error(ErrorKind::IllegalState, &reason))?;
+            self.check_level().map_err(|reason| error(ErrorKind::IllegalState, &reason.message))?;
             Err(error(ErrorKind::BrokerUnavailable, "none of its replicas can be reached"))
         })
     }
@@ -89,15 +95,15 @@ impl Losses {
         }
     }
 
-    pub(super) fn check_level(&self) -> Result<(), String> {
+    pub(super) fn check_level(&self) -> Result<(), Error> {
         self.router.image().require_level(LOSSES_LEVEL, "a discard of damaged entries")
     }
 }
 
-/// Selects the error to report. [`UNCONFIRMED`] has the lowest priority, because the other errors
-/// name the risk of a forced discard.
-fn choose_refusal(earlier: Option<String>, later: String) -> String {
-    earlier.filter(|_| later.starts_with(UNCONFIRMED)).unwrap_or(later)
+/// Selects the error to report. [`Refusal::Unconfirmed`] has the lowest priority, because the
+/// others name the risk of a forced discard.
+fn choose_refusal(earlier: Option<Refusal>, later: Refusal) -> Refusal {
+    earlier.filter(|_| later == Refusal::Unconfirmed).unwrap_or(later)
 }
 
 /// Returns `ignores_silence` and `accepts_doubts` for each pass over the replicas, so that a forced
@@ -120,13 +126,15 @@ mod tests {
 
     #[test]
     fn a_waiting_replica_does_not_hide_the_reason_of_another() {
+        let doubt = || Refusal::Risky("doubt".to_owned());
+        let overfull = || Refusal::Impossible("overfull".to_owned());
         for (earlier, later, expected) in [
-            (None, UNCONFIRMED, UNCONFIRMED),
-            (Some("doubt"), UNCONFIRMED, "doubt"),
-            (Some(UNCONFIRMED), "doubt", "doubt"),
-            (Some("doubt"), "overfull", "overfull"),
+            (None, Refusal::Unconfirmed, Refusal::Unconfirmed),
+            (Some(doubt()), Refusal::Unconfirmed, doubt()),
+            (Some(Refusal::Unconfirmed), doubt(), doubt()),
+            (Some(doubt()), overfull(), overfull()),
         ] {
-            assert_eq!(choose_refusal(earlier.map(str::to_owned), later.to_owned()), expected);
+            assert_eq!(choose_refusal(earlier, later), expected);
         }
     }
 }

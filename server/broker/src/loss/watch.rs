@@ -55,7 +55,7 @@ impl Losses {
         let parts = parts.filter(|it| it.offsets.is_empty() || it.offsets.end > uploaded).collect();
         self.router.set_lost(group, parts);
         // A Kafka response has no room for this message.
-        if let Some(loss) = self.router.describe_loss(group, None) {
+        if let Some(loss) = self.router.describe_loss(group) {
             tracing::error!("{}: {loss}", self.router.name_of(group));
         }
         Ok(())

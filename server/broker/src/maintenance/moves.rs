@@ -185,7 +185,7 @@ impl Mover {
                     yield_at = Instant::now() + STALL_TIMEOUT;
                 }
                 Err(error) => {
-                    tracing::debug!(%group, why = error, "the move of {name} cannot advance yet");
+                    tracing::debug!(%group, why = %error, "the move of {name} cannot advance yet");
                     sleep(POLL_INTERVAL).await;
                 }
             }

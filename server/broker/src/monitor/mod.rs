@@ -30,7 +30,7 @@ mod slow;
 mod traces;
 
 pub(super) use calls::{GetActivity, GetEventHistory, GetEvents, GetLagHistory, GetSavedSamples};
-pub use history::{EventGap, EventPosition, Timeline};
+pub use history::{EventGap, EventPosition, GapReason, Timeline};
 pub use lag::LAG_SERIES_MAX;
 pub use slow::RequestView;
 

@@ -1,6 +1,7 @@
 //! Collects the history from all nodes, and serves this node's part of it.
 
 use super::calls::{GetEventHistory, GetEvents, GetSavedSamples};
+use super::history::GapReason;
 use super::history::{self, EVENTS_MAX, EventGap, EventPosition, Report, Selection, Timeline};
 use super::{Monitor, QUERY_TIMEOUT};
 use crate::routing::{Call, NotServed, Serve, Target};
@@ -36,7 +37,7 @@ impl Monitor {
         let reports = self.reports(&EventPosition::since(0), EVENTS_MAX).await;
         history::position_after(&reports, id).ok_or_else(|| {
             let text = "no reachable node has the event in Last-Event-ID".to_owned();
-            EventGap::new("unknown-id", 0, self.cluster.event_time_ms(), text)
+            EventGap::new(GapReason::UnknownId, 0, self.cluster.event_time_ms(), text)
         })
     }
 

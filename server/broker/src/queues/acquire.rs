@@ -302,7 +302,7 @@ impl Queues {
                 }
                 // Nor does a lost one.
                 Err(NotServed::Failed(error)) if unreadable.len() < UNREADABLE_MAX => {
-                    let lost = loss::offsets_in(&error.message).filter(|it| it.contains(&offset));
+                    let lost = error.details.lost.clone().filter(|it| it.contains(&offset));
                     let Some(lost) = lost else { return Err(error.into()) };
                     unreadable.push(lost);
                     result = Err(error.into());

@@ -58,11 +58,10 @@ impl Replicas {
         let to_error = |error| self.router.read_error(target, error);
         let (mut found, _) = read(FetchBatches { bytes_max: 0, ..call }).await.map_err(to_error)?;
         let offsets = found.from..found.end(view.isolation);
-        let check_lost = || match self.router.describe_loss(target.group, Some(offsets.start)) {
-            Some(loss) => {
-                Err(Error::new(ErrorKind::PartitionBroken, format!("{}: {loss}", target.name)))
-            }
-            None => Ok(()),
+        let broken =
+            |loss| Error::new(ErrorKind::PartitionBroken, format!("{}: {loss}", target.name));
+        let check_lost = || {
+            self.router.loss_error(target.group, Some(offsets.start), broken).map_or(Ok(()), Err)
         };
         check_lost()?;
         let wait_until = deadline.min(Instant::now() + REPAIR_WAIT);

@@ -75,7 +75,7 @@ impl Idempotence {
     }
 }
 
-fn invalid_request(message: impl Into<String>) -> Error {
+fn invalid_request(message: impl std::fmt::Display) -> Error {
     Error::new(ErrorKind::InvalidRequest, message)
 }
 

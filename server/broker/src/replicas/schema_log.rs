@@ -378,6 +378,7 @@ impl Replay {
             if let Err(reason) = self.catalog.replay(record.key, record.value)
                 && self.catalog.skipped_records() <= LOGGED_SKIPS_MAX
             {
+                let reason = reason.to_string();
                 tracing::warn!(offset = record.offset, ?reason, "skipped a record of {TOPIC}");
             }
             if self.catalog.bytes() > LOADED_BYTES_MAX {

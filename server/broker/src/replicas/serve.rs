@@ -227,11 +227,14 @@ impl Replicas {
         else {
             return NotServed::no_leader();
         };
-        let loss = self.router.describe_loss(target.group, None);
-        let may_be_repaired =
-            loss.is_none() && node.stopped_by(Fault::Damaged).contains(&target.group);
-        let reason = format!("its only replica cannot be opened: {}", loss.unwrap_or(reason));
-        let error = stopped_error(target, &reason);
+        let unopened = |reason: String| {
+            stopped_error(target, &format!("its only replica cannot be opened: {reason}"))
+        };
+        if let Some(error) = self.router.loss_error(target.group, None, unopened) {
+            return error.into();
+        }
+        let may_be_repaired = node.stopped_by(Fault::Damaged).contains(&target.group);
+        let error = unopened(reason);
         if may_be_repaired { Error { kind: ErrorKind::NotReady, ..error } } else { error }.into()
     }
 }

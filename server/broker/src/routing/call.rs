@@ -8,7 +8,8 @@
 //! The control part is encoded with `storage::codec`, and `len` is its length. The context has the
 //! caller's timeout, and the stages are the serving broker's timing breakdown. Record batches
 //! follow exactly as they are stored in the log. Version 2 of a request's control part ends with a
-//! [permit](super::permits).
+//! [permit](super::permits). From feature level 8, the details of an error follow `NotServed` in
+//! place of the batches.
 //!
 //! Kinds below 16 belong to partitions, those from 16 to the cluster, from 32 to consumer groups,
 //! from 64 to backups and mirrors, from 80 to transactions, from 96 to queues, and from 140 to the
@@ -20,7 +21,7 @@ use bytes::Bytes;
 use protocol::batch::RecordBatch;
 use raft::NodeId;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use server_core::error::{Error, ErrorKind};
+use server_core::error::{Error, ErrorDetails, ErrorKind};
 use server_core::stages::{RemoteStages, Stages};
 use std::io;
 use std::time::Duration;
@@ -234,8 +235,15 @@ pub(crate) fn encode_reply<R: Message>(reply: R) -> Vec<Bytes> {
 }
 
 /// Encodes an error reply as a list of buffers.
-pub(crate) fn encode_not_served(error: &NotServed) -> Vec<Bytes> {
-    encode_parts(&Err::<(), _>(error), Vec::new())
+pub(crate) fn encode_not_served(error: &NotServed, has_details: bool) -> Vec<Bytes> {
+    let mut buffers = encode_parts(&Err::<(), _>(error), Vec::new());
+    if let NotServed::Failed(Error { details, .. }) = error
+        && has_details
+        && *details != ErrorDetails::default()
+    {
+        buffers.push(storage::codec::encode(details).into());
+    }
+    buffers
 }
 
 /// Decodes the timing breakdown, and the reply or its error.
@@ -248,6 +256,11 @@ pub(super) fn decode_reply<R: Message>(
     let (reply, batches): (Result<R::Control, NotServed>, Bytes) = decode_control(body)?;
     let reply = match reply {
         Ok(control) => Ok(R::from_parts(control, batches)?),
+        Err(NotServed::Failed(error)) if !batches.is_empty() => {
+            // Details are optional, so those of a later release must not hide the error.
+            let details = storage::codec::decode(&batches).unwrap_or_default();
+            Err(NotServed::Failed(Error { details, ..error }))
+        }
         Err(error) => Err(error),
     };
     Ok((stages, reply))
@@ -303,7 +316,7 @@ pub(crate) fn reencode_request<C: Call>(body: Bytes) -> io::Result<Vec<u8>> {
 #[cfg(fuzzing)]
 pub(crate) fn reencode_reply<C: Call>(body: Bytes) -> io::Result<Vec<u8>> {
     let (_, reply) = decode_reply::<C::Reply>(body)?;
-    let buffers = reply.map_or_else(|error| encode_not_served(&error), encode_reply);
+    let buffers = reply.map_or_else(|error| encode_not_served(&error, true), encode_reply);
     Ok([&[0; LENGTH_BYTES][..], &buffers.concat()].concat())
 }
 
@@ -317,6 +330,7 @@ pub(crate) fn undecodable(from: NodeId, error: &impl std::fmt::Display) -> NotSe
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use server_core::error::ErrorCause;
     use server_core::stages::Stage;
     use std::time::Instant;
 
@@ -359,8 +373,23 @@ mod tests {
     fn a_not_served_reason_round_trips() {
         let error = NotServed::NotLeader { leader: Some(NodeId(3)), address: Some("h:1".into()) };
         let stages = Stages::since(Instant::now());
-        let body = joined(&with_stages(&stages, encode_not_served(&error)));
+        let body = joined(&with_stages(&stages, encode_not_served(&error, true)));
         assert_eq!(decode_reply::<bool>(body).unwrap().1, Err(error));
+    }
+
+    #[test]
+    fn details_follow_an_error_whose_bytes_are_those_of_release_0_6() {
+        let plain = Error::new(ErrorKind::PartitionBroken, "lost");
+        let details = ErrorDetails { cause: Some(ErrorCause::TieredStorage), lost: Some(30..40) };
+        let detailed = NotServed::Failed(Error { details, ..plain.clone() });
+        let stages = Stages::since(Instant::now());
+        let encode =
+            |has_details| joined(&with_stages(&stages, encode_not_served(&detailed, has_details)));
+        let fields = (plain.kind, &plain.message, plain.range, plain.retry_after, plain.due);
+        assert_eq!(storage::codec::encode(&plain), storage::codec::encode(&fields));
+        assert!(encode(true).starts_with(&encode(false)));
+        assert_eq!(decode_reply::<bool>(encode(false)).unwrap().1, Err(plain.into()));
+        assert_eq!(decode_reply::<bool>(encode(true)).unwrap().1, Err(detailed.clone()));
     }
 
     proptest! {

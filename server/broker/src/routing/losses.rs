@@ -21,14 +21,31 @@ impl Router {
 
     /// Adds a loss to the error of a partition that has no leader, because it is the likely cause.
     pub(super) fn with_loss(&self, group: GroupId, error: Error) -> Error {
-        match self.describe_loss(group, None).filter(|_| error.kind == ErrorKind::NoLeader) {
-            Some(loss) => Error { message: format!("{error}: {loss}"), ..error },
-            None => error,
+        if error.kind != ErrorKind::NoLeader {
+            return error;
         }
+        let extend = |loss| Error { message: format!("{error}: {loss}"), ..error.clone() };
+        self.loss_error(group, None, extend).unwrap_or(error)
     }
 
-    /// Names the loss at an offset, or else the first one, with the command that accepts it.
-    pub(crate) fn describe_loss(&self, group: GroupId, offset: Option<u64>) -> Option<String> {
+    /// Returns the error for the loss at an offset, or else for the first one. `to_error` receives
+    /// its description.
+    pub(crate) fn loss_error(
+        &self,
+        group: GroupId,
+        offset: Option<u64>,
+        to_error: impl FnOnce(String) -> Error,
+    ) -> Option<Error> {
+        let (part, description) = self.find_loss(group, offset)?;
+        Some(part.attach_to(to_error(description)))
+    }
+
+    /// Names the first loss, with the command that accepts it.
+    pub(crate) fn describe_loss(&self, group: GroupId) -> Option<String> {
+        Some(self.find_loss(group, None)?.1)
+    }
+
+    fn find_loss(&self, group: GroupId, offset: Option<u64>) -> Option<(LostPart, String)> {
         let parts = self.lost(group);
         let part = match offset {
             // Entries without records precede the records at the same offset.
@@ -37,6 +54,6 @@ impl Router {
         }?;
         let image = self.image();
         let (topic, partition, ..) = image.group(group)?;
-        Some(part.describe(topic.as_str(), partition.0))
+        Some((part.clone(), part.describe(topic.as_str(), partition.0)))
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{NotServed, Router, Target};
 use raft::{Appended, NotAppended, Outcome, ReadRefused};
-use server_core::error::{Error, ErrorKind};
+use server_core::error::{Error, ErrorCause, ErrorKind};
 use server_core::memory::ReadMemory;
 use server_core::partition::PartitionReadError;
 use std::time::Duration;
@@ -49,7 +49,8 @@ impl Router {
         match error {
             // No other replica can do better, and this one is intact.
             PartitionReadError::Tier(error) => {
-                Error::new(ErrorKind::NotReady, format!("{}: {error}", target.name)).into()
+                let error = Error::new(ErrorKind::NotReady, format!("{}: {error}", target.name));
+                error.with_cause(ErrorCause::TieredStorage).into()
             }
             PartitionReadError::Missing(missing) => {
                 let is_final = missing.is_lost_everywhere();
@@ -68,11 +69,10 @@ impl Router {
             }
             PartitionReadError::Broken(reason) => self.broken_replica_error(target, &reason),
             PartitionReadError::Damaged(reason) => {
-                let (kind, reason) = match self.describe_loss(target.group, None) {
-                    Some(loss) => (ErrorKind::PartitionBroken, loss),
-                    None => (ErrorKind::NotReady, reason),
-                };
-                Error::new(kind, format!("{}: {reason}", target.name)).into()
+                let error = |kind, reason| Error::new(kind, format!("{}: {reason}", target.name));
+                let lost = self
+                    .loss_error(target.group, None, |loss| error(ErrorKind::PartitionBroken, loss));
+                lost.unwrap_or_else(|| error(ErrorKind::NotReady, reason)).into()
             }
         }
     }
@@ -90,8 +90,8 @@ impl Router {
         match image.placement(target.group) {
             Some(placement) if placement.replicas.len() > 1 => NotServed::no_leader(),
             Some(_) | None => {
-                let loss = self.describe_loss(target.group, None);
-                stopped_error(target, loss.as_deref().unwrap_or(reason)).into()
+                let lost = self.loss_error(target.group, None, |loss| stopped_error(target, &loss));
+                lost.unwrap_or_else(|| stopped_error(target, reason)).into()
             }
         }
     }

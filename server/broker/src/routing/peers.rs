@@ -20,6 +20,7 @@
 
 use parking_lot::{Mutex, MutexGuard};
 use raft::NodeId;
+use raft::transport::HandshakeRejection;
 use raft::transport::Hello;
 use server_core::metadata::image::wiped_disk_message;
 use server_core::metadata::{Identity, Registration};
@@ -93,7 +94,7 @@ impl Peers {
     }
 
     /// Checks whether a peer may connect to this node.
-    pub(crate) fn admit(&self, hello: &Hello) -> Result<(), String> {
+    pub(crate) fn admit(&self, hello: &Hello) -> Result<(), HandshakeRejection> {
         let state = &mut *self.state();
         state.wiped.remove(&hello.from);
         match state.peers.get(&hello.from) {
@@ -103,12 +104,13 @@ impl Peers {
                 }
                 state.wiped.insert(hello.from);
                 let finding = wiped_disk_message(hello.from, peer.disk, hello.disk);
-                Err(format!("{finding}; keep the disk of node {}", state.identity.node))
+                let reason = format!("{finding}; keep the disk of node {}", state.identity.node);
+                Err(HandshakeRejection::not_admitted(reason))
             }
-            None if !hello.proved => Err(format!(
+            None if !hello.proved => Err(HandshakeRejection::not_admitted(format!(
                 "node {} has not registered, and did not authenticate with the cluster secret",
                 hello.from
-            )),
+            ))),
             Some(_) | None => Ok(()),
         }
     }
@@ -159,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_wiped_disk_under_a_used_id_is_refused_naming_both_disks() {
-        let reason = peers_fixture().admit(&hello(2, 99)).unwrap_err();
+        let reason = peers_fixture().admit(&hello(2, 99)).unwrap_err().reason;
         assert!(reason.contains("node 2"), "{reason}");
         assert!(reason.contains(&Uuid::from_u128(2).to_string()), "{reason}");
         assert!(reason.contains(&Uuid::from_u128(99).to_string()), "{reason}");

@@ -6,7 +6,7 @@ use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages
 use protocol::TopicPartition;
 use raft::GroupId;
 use serde::{Deserialize, Serialize};
-use server_core::error::{Error, ErrorKind};
+use server_core::error::{Error, ErrorCause, ErrorKind};
 use server_core::partition::{Freshness, Loss};
 use server_core::tasks::boxed;
 use server_core::tier::{
@@ -76,12 +76,14 @@ impl Tiering {
     }
 
     /// Returns the list of objects in the newest manifest of a partition, if it is tiered.
-    pub(crate) async fn stored_list(&self, group: GroupId) -> Result<Option<Arc<Tier>>, String> {
+    pub(crate) async fn stored_list(&self, group: GroupId) -> Result<Option<Arc<Tier>>, Error> {
         let image = self.router.image();
         let tiered = image.group(group).filter(|(_, _, topic, _)| topic.settings.is_tiered());
         let Some((_, number, topic, _)) = tiered else { return Ok(None) };
         let directory = manifest_directory(image.cluster(), topic.id, number.0);
-        let failure = |error: &dyn Display| format!("{MESSAGE_PREFIX}{error}");
+        let failure = |error: &dyn Display| {
+            Error::new(ErrorKind::NotReady, format!("{MESSAGE_PREFIX}{error}"))
+        };
         self.check_location().await.map_err(|error| failure(&error))?;
         let listing = self.list_manifests(&directory).await.map_err(|error| failure(&error))?;
         let Some(&name) = listing.names.last() else { return Ok(None) };
@@ -100,6 +102,9 @@ impl Tiering {
         let (partition, _) = self.replicas.partition(target)?;
         let to_error = |error| self.router.read_error(target, error);
         let refusal = |kind, reason: &str| Error::new(kind, format!("{}: {reason}", target.name));
+        let needs_force = |reason: &str| {
+            refusal(ErrorKind::IllegalState, reason).with_cause(ErrorCause::NeedsForce)
+        };
         let ends = partition.log_ends(Freshness::Linearizable, deadline).await.map_err(to_error)?;
         let tier = partition.tier().snapshot();
         if let Some(earlier) = tier.discarded.iter().find(|it| it.contains(&offset)) {
@@ -122,12 +127,14 @@ impl Tiering {
             && !force
         {
             let reason = format!("{missing}; to give them up anyway, force the discard");
-            return Err(refusal(ErrorKind::IllegalState, &reason).into());
+            return Err(needs_force(&reason).into());
         }
         // In a wrong location, every object is missing.
         let reached = self.check_location().await;
-        reached
-            .map_err(|error| refusal(ErrorKind::NotReady, &format!("{MESSAGE_PREFIX}{error}")))?;
+        reached.map_err(|error| {
+            refusal(ErrorKind::NotReady, &format!("{MESSAGE_PREFIX}{error}"))
+                .with_cause(ErrorCause::TieredStorage)
+        })?;
         if !force && (is_page || matches!(cause, ObjectError::Unavailable(_))) {
             let subject =
                 if is_page { "the page that lists their objects" } else { "their object" };
@@ -137,7 +144,7 @@ impl Tiering {
                 lost.start,
                 lost.end - 1
             );
-            return Err(refusal(ErrorKind::IllegalState, &reason).into());
+            return Err(needs_force(&reason).into());
         }
         if tier.discarded.len() >= DISCARDS_MAX {
             let reason =

@@ -22,7 +22,9 @@ use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::tier_location::{Generation, LocationChange, TAKEOVER_STEP};
 use server_core::tasks::boxed;
-use server_core::tier::{ObjectError, STALE_GENERATION, decode_checked, encode_checked};
+use server_core::tier::{
+    LocationProblem, ObjectError, STALE_GENERATION, decode_checked, encode_checked,
+};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage::planted;
@@ -83,9 +85,9 @@ impl Ownership {
     }
 
     /// Describes this node's failure to write a generation, until any broker succeeds.
-    pub(super) fn write_failure(&self) -> Option<String> {
+    pub(super) fn write_failure(&self) -> Option<LocationProblem> {
         let error = self.write_error.as_ref().filter(|_| self.stored_number() < self.attempted)?;
-        Some(format!("{STALE_GENERATION}: {error}"))
+        Some(LocationProblem::StaleGeneration(error.to_string()))
     }
 
     /// Returns whether the stored generation, which must be the cluster's, is recent enough.

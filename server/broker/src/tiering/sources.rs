@@ -18,7 +18,7 @@ impl Sources for Tiering {
                 Ok(Some(objects)) if objects.is_active => Manifest::Lists(objects),
                 Ok(_) => Manifest::Absent,
                 Err(reason) => {
-                    tracing::debug!(%group, reason, "cannot read the manifest of a damaged log");
+                    tracing::debug!(%group, %reason, "cannot read the manifest of a damaged log");
                     Manifest::Unreadable
                 }
             }

@@ -1,5 +1,6 @@
 //! Describes a node setting: its purpose, its default and the values that it rejects.
 
+use super::invalid_flag::first_line;
 use super::live::parse_setting;
 use super::{LIVE, flags, share_defaults};
 use serde::Serialize;
@@ -45,7 +46,7 @@ pub fn explain(name: &str) -> Option<ExplainedSetting> {
     let default = flag.get_default_values().first();
     let bound_error = |value: &&str| match parse_setting(name, value) {
         Ok(config) => config.check().err().map(|error| error.0),
-        Err(message) => Some(message.trim_start_matches("error: ").to_owned()),
+        Err(error) => Some(first_line(&error).trim_start_matches("error: ").to_owned()),
     };
     let takes_value = flag.get_action().takes_values();
     let bounds = EXTREMES.iter().filter(|_| takes_value).filter_map(bound_error).collect();

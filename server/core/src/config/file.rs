@@ -1,5 +1,6 @@
 //! The `--config` file: a TOML file whose keys are the flag names.
 
+use super::invalid_flag::first_line;
 use super::{ConfigError, NAME, flags, nearest};
 use clap::Command;
 use std::collections::BTreeMap;
@@ -29,7 +30,7 @@ impl SettingsFile {
         for (key, value) in table {
             let byte = value.span().start;
             let args = to_args(value.into_inner());
-            check(&key, &args).map_err(|reason| error_at(byte, &reason))?;
+            check(&key, &args).map_err(|reason| error_at(byte, &reason.to_string()))?;
             settings.insert(key, args);
         }
         Ok(Self(settings))
@@ -62,23 +63,27 @@ fn to_args(value: Value) -> Vec<String> {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+enum InvalidEntry {
+    #[error("unknown key {key:?}; {hint}")]
+    UnknownKey { key: String, hint: String },
+    #[error("{}", first_line(.0).trim_start_matches("error: "))]
+    Value(clap::Error),
+}
+
 /// Checks that the flag `key` exists and accepts these arguments.
-fn check(key: &str, args: &[String]) -> Result<(), String> {
+fn check(key: &str, args: &[String]) -> Result<(), InvalidEntry> {
     let command = flags();
     let keys = || command.get_arguments().filter_map(|flag| flag.get_long());
     if !keys().any(|known| known == key) {
         let hint = nearest(key, keys())
             .map_or_else(|| FORMAT_HINT.to_owned(), |near| format!("did you mean {near:?}?"));
-        return Err(format!("unknown key {key:?}; {hint}"));
+        return Err(InvalidEntry::UnknownKey { key: key.to_owned(), hint });
     }
     let arguments = args.iter().map(|value| format!("--{key}={value}"));
     let parsed =
         command.clone().try_get_matches_from(std::iter::once(NAME.to_owned()).chain(arguments));
-    parsed.map(drop).map_err(|error| {
-        let message = error.to_string();
-        let first = message.lines().next().unwrap_or_default();
-        first.trim_start_matches("error: ").to_owned()
-    })
+    parsed.map(drop).map_err(InvalidEntry::Value)
 }
 
 fn line_of(text: &str, byte: usize) -> usize {

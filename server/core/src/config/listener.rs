@@ -2,6 +2,7 @@
 //! brokers over different networks need separate listeners.
 
 use super::ConfigError;
+use super::invalid_flag::InvalidFlag;
 use std::fmt;
 use std::str::FromStr;
 
@@ -32,23 +33,21 @@ impl KafkaListener {
 }
 
 impl FromStr for KafkaListener {
-    type Err = String;
+    type Err = InvalidFlag;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, InvalidFlag> {
         let (name, address) = text.split_once('=').unwrap_or((DEFAULT_NAME, text));
         let is_name = !name.is_empty()
             && name.len() <= 64
             && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'));
         if !is_name {
-            return Err(format!(
-                "invalid listener name {name:?}: use 1 to 64 letters, digits, - and _"
-            ));
+            return Err(InvalidFlag::ListenerName(name.to_owned()));
         }
         let has_port = address
             .rsplit_once(':')
             .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
         if !has_port && address != NONE {
-            return Err(format!("{address:?} is not HOST:PORT"));
+            return Err(InvalidFlag::Address(address.to_owned()));
         }
         Ok(Self { name: name.to_owned(), address: address.to_owned() })
     }

@@ -3,6 +3,7 @@
 //! Each node has a local value for each setting, from its flags, environment or configuration file.
 //! A cluster-wide value overrides the local one.
 
+use super::invalid_flag::first_line;
 use super::{Config, ConfigError, NAME, flags, nearest, share_defaults};
 use clap::FromArgMatches as _;
 use parking_lot::Mutex;
@@ -180,17 +181,16 @@ pub fn check_live(name: &str, value: Option<&str>) -> Result<Config, ConfigError
         return Err(ConfigError(message));
     }
     let Some(value) = value else { return Ok(Config::default()) };
-    let invalid = |reason: String| ConfigError(format!("{name} {value:?}: {reason}"));
+    let invalid = |error| ConfigError(format!("{name} {value:?}: {}", first_line(&error)));
     let config = parse_setting(name, value).map_err(invalid)?;
     config.check()?;
     Ok(config)
 }
 
 /// Returns the default configuration with `name` set to `value`.
-pub(super) fn parse_setting(name: &str, value: &str) -> Result<Config, String> {
+pub(super) fn parse_setting(name: &str, value: &str) -> Result<Config, clap::Error> {
     let matches = flags().try_get_matches_from([NAME.to_owned(), format!("--{name}={value}")]);
-    let config = matches.and_then(|matches| Config::from_arg_matches(&matches));
-    config.map_err(|error| error.to_string().lines().next().unwrap_or_default().to_owned())
+    Config::from_arg_matches(&matches?)
 }
 
 #[cfg(test)]

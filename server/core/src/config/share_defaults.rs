@@ -1,6 +1,7 @@
 //! The cluster-wide defaults of share groups. They have no flag, because all nodes must create a
 //! group alike.
 
+use super::invalid_flag::InvalidFlag;
 use super::topic_settings::TopicSettings;
 use protocol::api::SettingView;
 use std::collections::BTreeMap;
@@ -12,7 +13,7 @@ pub(super) const ABOUT: &str = "Settings for the queues that Kafka clients creat
 
 /// Parses a value of the setting. A name can have the prefix `group.`, as in the configuration of a
 /// Kafka broker.
-pub fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
+pub fn parse(text: &str) -> Result<BTreeMap<String, String>, InvalidFlag> {
     let TopicSettings(settings) = text.parse()?;
     let unprefixed = |(name, value): (String, String)| {
         (name.strip_prefix("group.").unwrap_or(&name).to_owned(), value)

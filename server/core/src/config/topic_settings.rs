@@ -1,6 +1,7 @@
 //! A list of topic settings in a single value, such as
 //! `retention.ms=86400000,cleanup.policy=compact,delete`.
 
+use super::invalid_flag::InvalidFlag;
 use super::units;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,9 +12,9 @@ use std::str::FromStr;
 pub struct TopicSettings(pub BTreeMap<String, String>);
 
 impl FromStr for TopicSettings {
-    type Err = String;
+    type Err = InvalidFlag;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, InvalidFlag> {
         let mut settings = BTreeMap::new();
         let mut last: Option<&str> = None;
         for part in text.split(',').filter(|part| !part.is_empty()) {
@@ -24,7 +25,7 @@ impl FromStr for TopicSettings {
                 }
                 // A value may itself be a comma-separated list.
                 (None, Some(value)) => *value = format!("{value},{part}"),
-                (None, None) => return Err(format!("{part:?} is not NAME=VALUE")),
+                (None, None) => return Err(InvalidFlag::Setting(part.to_owned())),
             }
         }
         Ok(Self(settings))
@@ -48,6 +49,8 @@ mod tests {
         for text in ["", "retention.ms=1", "cleanup.policy=compact,delete,retention.ms=1"] {
             assert_eq!(text.parse::<TopicSettings>().unwrap().to_string(), text);
         }
-        assert!("retention.ms".parse::<TopicSettings>().unwrap_err().contains("NAME=VALUE"));
+        assert!(
+            "retention.ms".parse::<TopicSettings>().unwrap_err().to_string().contains("NAME=VALUE")
+        );
     }
 }

@@ -1,5 +1,6 @@
 //! The setting for the trace export endpoint.
 
+use super::invalid_flag::InvalidFlag;
 use reqwest::Url;
 use std::fmt;
 use std::str::FromStr;
@@ -21,25 +22,19 @@ impl TraceUrl {
 }
 
 impl FromStr for TraceUrl {
-    type Err = String;
+    type Err = InvalidFlag;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, InvalidFlag> {
         if text == NONE {
             return Ok(Self(None));
         }
         let url: Option<Url> = text.parse().ok();
         let is_web = |url: &Url| matches!(url.scheme(), "http" | "https") && url.query().is_none();
         let Some(url) = url.filter(is_web) else {
-            return Err(format!(
-                "expected none or a URL such as http://collector:4318, not {text:?}"
-            ));
+            return Err(InvalidFlag::TraceUrl(text.to_owned()));
         };
         if !url.username().is_empty() || url.password().is_some() {
-            let reason =
-                "the URL must not contain a user or password, because settings are not secret";
-            return Err(format!(
-                "{reason}; use a Collector, such as http://collector:4318, to add them"
-            ));
+            return Err(InvalidFlag::CredentialsInUrl);
         }
         Ok(Self(Some(text.strip_suffix(PATH).unwrap_or(text).to_owned())))
     }
@@ -72,7 +67,7 @@ mod tests {
             "http://a:99999",
             "http://user:secret@a",
         ] {
-            assert!(bad.parse::<TraceUrl>().unwrap_err().contains("4318"), "{bad}");
+            assert!(bad.parse::<TraceUrl>().unwrap_err().to_string().contains("4318"), "{bad}");
         }
     }
 }

@@ -11,10 +11,34 @@ use std::time::Duration;
 /// The longest accepted duration. Adding a much longer one to the current time would overflow.
 const DURATION_MAX: Duration = Duration::from_secs(1 << 62);
 
+/// The reason why a text, which each variant holds, is not a duration or a size.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidQuantity {
+    #[error("{0:?} is not a duration: expected 500ms, 30s, 2m, 1h or 7d")]
+    NotDuration(String),
+    #[error("{0:?} is too long: the maximum is {max}s", max = DURATION_MAX.as_secs())]
+    TooLong(String),
+    #[error("{0:?} is not a whole number of milliseconds")]
+    FractionalMilliseconds(String),
+    #[error("{0:?} is too long: the maximum is {max}ms", max = u64::MAX)]
+    TooManyMilliseconds(String),
+    #[error("{0:?} is not a size, such as 10MB or 4GiB")]
+    NotSize(String),
+    #[error(
+        "{text:?} is not a size: write {number}{prefix}B (powers of 1000) or {number}{prefix}iB \
+         (powers of 1024)"
+    )]
+    AmbiguousUnit { text: String, number: String, prefix: String },
+    #[error("{0:?} is too large: a size must be below 16EiB")]
+    TooLarge(String),
+    #[error("{0:?} is too large")]
+    TooLargeForSetting(String),
+}
+
 /// Parses a duration with units, such as `500ms`, `7d`, `1.5h` or `1h30m`.
-pub fn duration(text: &str) -> Result<Duration, String> {
-    let invalid = || format!("{text:?} is not a duration: expected 500ms, 30s, 2m, 1h or 7d");
-    let too_long = || format!("{text:?} is too long: the maximum is {}s", DURATION_MAX.as_secs());
+pub fn duration(text: &str) -> Result<Duration, InvalidQuantity> {
+    let invalid = || InvalidQuantity::NotDuration(text.to_owned());
+    let too_long = || InvalidQuantity::TooLong(text.to_owned());
     let mut total = Duration::ZERO;
     let mut rest = text;
     // The terms are parsed separately, because `humantime` reads `1 5s` as `15s`.
@@ -45,35 +69,34 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses a number of milliseconds, or a duration with units that is a whole number of them.
-pub fn milliseconds(text: &str) -> Result<u64, String> {
+pub fn milliseconds(text: &str) -> Result<u64, InvalidQuantity> {
     if let Ok(plain) = text.parse() {
         return Ok(plain);
     }
     let duration = duration(text)?;
     if !duration.subsec_nanos().is_multiple_of(1_000_000) {
-        return Err(format!("{text:?} is not a whole number of milliseconds"));
+        return Err(InvalidQuantity::FractionalMilliseconds(text.to_owned()));
     }
     u64::try_from(duration.as_millis())
-        .map_err(|_overflow| format!("{text:?} is too long: the maximum is {}ms", u64::MAX))
+        .map_err(|_overflow| InvalidQuantity::TooManyMilliseconds(text.to_owned()))
 }
 
 /// Parses a size with a unit, such as `7B`, `10MB` or `1.5GiB`. The case of the unit is ignored.
 ///
 /// A prefix alone, as in `10M`, is rejected: it is decimal in Kubernetes and binary in Java and
 /// most Unix tools.
-pub fn size(text: &str) -> Result<u64, String> {
-    let invalid = || format!("{text:?} is not a size, such as 10MB or 4GiB");
+pub fn size(text: &str) -> Result<u64, InvalidQuantity> {
+    let invalid = || InvalidQuantity::NotSize(text.to_owned());
     let Some((number, unit, "")) = split_term(text) else { return Err(invalid()) };
     let ByteSize(bytes) = text.parse().map_err(|_unknown_unit| invalid())?;
     let prefix = unit.to_ascii_uppercase();
     if prefix.len() == 1 && prefix != "B" {
-        return Err(format!(
-            "{text:?} is not a size: write {number}{prefix}B (powers of 1000) or {number}{prefix}iB (powers of 1024)"
-        ));
+        let (text, number) = (text.to_owned(), number.to_owned());
+        return Err(InvalidQuantity::AmbiguousUnit { text, number, prefix });
     }
     // `bytesize` saturates on overflow.
     if bytes == u64::MAX {
-        return Err(format!("{text:?} is too large: a size must be below 16EiB"));
+        return Err(InvalidQuantity::TooLarge(text.to_owned()));
     }
     if !number.contains('.') {
         return Ok(bytes);
@@ -84,9 +107,9 @@ pub fn size(text: &str) -> Result<u64, String> {
 }
 
 /// Parses a number of bytes, or a size with a unit.
-pub fn bytes<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+pub fn bytes<T: TryFrom<u64>>(text: &str) -> Result<T, InvalidQuantity> {
     let bytes = text.parse().or_else(|_has_unit| size(text))?;
-    T::try_from(bytes).map_err(|_overflow| format!("{text:?} is too large"))
+    T::try_from(bytes).map_err(|_overflow| InvalidQuantity::TooLargeForSetting(text.to_owned()))
 }
 
 /// Splits text such as `1.5 h30m` into its first number, the unit of that number, and the rest.
@@ -165,11 +188,14 @@ mod tests {
         ] {
             assert_eq!(bytes::<u64>(text), Ok(expected), "{text}");
         }
-        assert!(size("10m").unwrap_err().contains("10MB (powers of 1000) or 10MiB"));
+        assert!(size("10m").unwrap_err().to_string().contains("10MB (powers of 1000) or 10MiB"));
         for invalid in ["", "MB", "-1MB", "1,5MB", "1.2.3MB", "0.1B", "1MB2kB", "1e3", "7d"] {
-            assert!(bytes::<u64>(invalid).unwrap_err().contains("is not a size"), "{invalid}");
+            assert!(
+                bytes::<u64>(invalid).unwrap_err().to_string().contains("is not a size"),
+                "{invalid}"
+            );
         }
-        assert!(bytes::<u32>("4GiB").unwrap_err().contains("too large"));
+        assert!(bytes::<u32>("4GiB").unwrap_err().to_string().contains("too large"));
     }
 
     #[test]

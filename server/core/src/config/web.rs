@@ -1,6 +1,7 @@
 //! Web settings: the host names that a node serves, the allowed CORS origins and the console
 //! options.
 
+use super::invalid_flag::InvalidFlag;
 use std::fmt;
 use std::str::FromStr;
 
@@ -71,9 +72,9 @@ impl WebOrigin {
 }
 
 impl FromStr for HostName {
-    type Err = String;
+    type Err = InvalidFlag;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, InvalidFlag> {
         let name = text.trim_end_matches('.').to_ascii_lowercase();
         let labels = match name.strip_prefix('*') {
             Some("") => return Ok(Self(name)),
@@ -85,23 +86,17 @@ impl FromStr for HostName {
             !is_label.is_empty() && is_label.bytes().all(allowed)
         };
         if labels.len() > 253 || !labels.split('.').all(is_label) {
-            return Err(format!(
-                "{text:?} is not a host name without a port, such as ottla.example or *.ottla.example"
-            ));
+            return Err(InvalidFlag::HostName(text.to_owned()));
         }
         Ok(Self(name))
     }
 }
 
 impl FromStr for WebOrigin {
-    type Err = String;
+    type Err = InvalidFlag;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let invalid = || {
-            format!(
-                "{text:?} is not an exact origin, such as https://console.example or http://localhost:3000"
-            )
-        };
+    fn from_str(text: &str) -> Result<Self, InvalidFlag> {
+        let invalid = || InvalidFlag::Origin(text.to_owned());
         let lower = text.to_ascii_lowercase();
         let (scheme, authority) = lower.split_once("://").ok_or_else(invalid)?;
         let default_port = match scheme {

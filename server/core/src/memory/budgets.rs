@@ -26,8 +26,29 @@ const REQUEST_BYTES_MAX: usize = 256 * MIB;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryLimit {
     pub bytes: usize,
-    /// `setting`, `cgroup`, `machine` or `assumed`.
-    pub source: &'static str,
+    pub source: LimitSource,
+}
+
+/// The origin of a memory limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LimitSource {
+    Setting,
+    Cgroup,
+    Machine,
+    /// The system does not report its memory.
+    Assumed,
+}
+
+impl LimitSource {
+    /// Returns the label in the metrics.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Setting => "setting",
+            Self::Cgroup => "cgroup",
+            Self::Machine => "machine",
+            Self::Assumed => "assumed",
+        }
+    }
 }
 
 impl MemoryLimit {
@@ -38,11 +59,14 @@ impl MemoryLimit {
     /// node use the same.
     pub fn of_system() -> Self {
         static LIMIT: LazyLock<MemoryLimit> = LazyLock::new(|| {
-            let limits = [(machine_memory(), "machine"), (container_memory(), "cgroup")];
+            let limits = [
+                (machine_memory(), LimitSource::Machine),
+                (container_memory(), LimitSource::Cgroup),
+            ];
             let known = limits.into_iter().filter_map(|(bytes, source)| {
                 Some(MemoryLimit { bytes: usize::try_from(bytes?).ok()?, source })
             });
-            let assumed = MemoryLimit { bytes: ASSUMED_BYTES, source: "assumed" };
+            let assumed = MemoryLimit { bytes: ASSUMED_BYTES, source: LimitSource::Assumed };
             known.min_by_key(|limit| limit.bytes).unwrap_or(assumed)
         });
         *LIMIT
@@ -52,21 +76,25 @@ impl MemoryLimit {
     fn with_setting(self, setting: Option<usize>) -> Result<Self, ConfigError> {
         match setting {
             None => Ok(self),
-            Some(bytes) if bytes > self.bytes && self.source != "assumed" => {
+            Some(bytes) if bytes > self.bytes && self.source != LimitSource::Assumed => {
                 Err(ConfigError(format!(
                     "memory-limit-bytes is {} MiB, but this node can use only {self}: lower the \
                  setting, or remove it",
                     bytes.div_ceil(MIB)
                 )))
             }
-            Some(bytes) => Ok(Self { bytes, source: "setting" }),
+            Some(bytes) => Ok(Self { bytes, source: LimitSource::Setting }),
         }
     }
 }
 
 impl fmt::Display for MemoryLimit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let source = if self.source == "setting" { "memory-limit-bytes" } else { self.source };
+        let source = if self.source == LimitSource::Setting {
+            "memory-limit-bytes"
+        } else {
+            self.source.name()
+        };
         write!(f, "{} MiB ({source})", self.bytes / MIB)
     }
 }
@@ -223,7 +251,7 @@ mod tests {
         let command = Config::augment_args(Command::new("ottla").no_binary_name(true));
         let config =
             Config::from_arg_matches(&command.get_matches_from(flags.split_whitespace())).unwrap();
-        let system = MemoryLimit { bytes: mib * MIB, source: "cgroup" };
+        let system = MemoryLimit { bytes: mib * MIB, source: LimitSource::Cgroup };
         MemoryBudgets::within(system.with_setting(config.memory_limit_bytes)?, &config)
     }
 

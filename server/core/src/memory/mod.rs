@@ -10,7 +10,7 @@ mod budgets;
 pub mod decompression;
 mod reads;
 
-pub use budgets::{MemoryBudgets, MemoryLimit, REPLICA_BYTES};
+pub use budgets::{LimitSource, MemoryBudgets, MemoryLimit, REPLICA_BYTES};
 pub use reads::{ReadMemory, attach, memory_of};
 
 use crate::client_limits::MemoryPool;

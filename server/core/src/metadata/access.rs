@@ -362,6 +362,9 @@ mod tests {
         let token =
             Token { user: UserName::new("a").unwrap(), name: "k".to_owned(), expires: None };
         table.tokens.insert(TokenHash::generate().1, token);
-        assert_eq!(table.check_invariants().unwrap_err(), r#"the deleted user a has a token "k""#);
+        assert_eq!(
+            table.check_invariants().unwrap_err().description,
+            r#"the deleted user a has a token "k""#
+        );
     }
 }

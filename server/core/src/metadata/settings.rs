@@ -144,8 +144,11 @@ pub fn check_together(values: &BTreeMap<String, String>, feature_level: u32) -> 
         if level <= feature_level {
             return Ok(());
         }
-        Err(format!(
-            "{feature} requires feature level {level}, but the cluster is at level {feature_level}"
+        Err(Error::new(
+            ErrorKind::PolicyViolation,
+            format!(
+                "{feature} requires feature level {level}, but the cluster is at level {feature_level}"
+            ),
         ))
     };
     Settings::of(canonical_values(values, require_level)?).check_consistent()

@@ -3,7 +3,7 @@
 use crate::error::{Error, ErrorKind};
 use protocol::batch::DELIVER_AT_HEADER;
 use protocol::batch::RecordRef;
-use protocol::timestamp;
+use protocol::timestamp::{self, InvalidTime};
 
 /// How far ahead a record can be scheduled, in milliseconds: 366 days.
 pub const SCHEDULE_MS_MAX: u64 = 366 * 24 * 3_600_000;
@@ -15,14 +15,14 @@ const VALUE_BYTES_MAX: usize = 64;
 
 /// Returns the delivery time of a record in milliseconds since the Unix epoch, or why its header is
 /// invalid. As in Kafka's clients, the last header of a name counts.
-pub fn delivery_time(record: &RecordRef<'_>) -> Result<Option<i64>, &'static str> {
+pub fn delivery_time(record: &RecordRef<'_>) -> Result<Option<i64>, InvalidTime> {
     let Some((_, value)) = record.headers().filter(|(name, _)| name == DELIVER_AT_HEADER).last()
     else {
         return Ok(None);
     };
     let value = value.filter(|value| value.len() <= VALUE_BYTES_MAX);
     let text = value.and_then(|value| std::str::from_utf8(value).ok());
-    timestamp::parse(text.ok_or("not a time in text form")?.trim()).map(Some)
+    timestamp::parse(text.ok_or(InvalidTime::NotText)?.trim()).map(Some)
 }
 
 /// The delivery times that a topic accepts.
@@ -42,7 +42,8 @@ impl DeliveryTimeBounds {
             );
             Error::new(ErrorKind::InvalidRecord, message)
         };
-        let Some(due_ms) = delivery_time(record).map_err(invalid)? else { return Ok(()) };
+        let due_ms = delivery_time(record).map_err(|error| invalid(&error.to_string()))?;
+        let Some(due_ms) = due_ms else { return Ok(()) };
         // Zero is the usual way to write "no time".
         if due_ms < DUE_MS_MIN && due_ms != 0 {
             return Err(invalid(&format!(

@@ -272,7 +272,7 @@ fn run(first: u64, count: u8) -> Range<u64> {
 
 /// Adds the id of the cursor to a violation.
 pub(super) fn in_cursor(cursor: u64, result: CheckResult) -> CheckResult {
-    result.map_err(|violation| format!("queue cursor {cursor}: {violation}"))
+    result.map_err(|violation| violation.within(format_args!("queue cursor {cursor}")))
 }
 
 /// A command in a partition's log. A *cursor* is one run of a queue through the partition, and its

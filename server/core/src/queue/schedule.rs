@@ -16,7 +16,7 @@
 //! - A cache holds the earliest pending slots of its span, in order.
 
 use super::jobs::Marks;
-use crate::invariants::{CheckResult, enforce, ensure, is_small};
+use crate::invariants::{CheckResult, Violation, enforce, ensure, is_small};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -405,8 +405,9 @@ impl Schedule {
         let order: BTreeSet<_> = spans.iter().map(|(start, span)| (span.first, *start)).collect();
         ensure!(self.order == order, "the order of release differs from the spans");
         for (start, cache) in &self.caches {
-            let span =
-                spans.get(start).ok_or_else(|| format!("the cache at {start} has no span"))?;
+            let span = spans
+                .get(start)
+                .ok_or_else(|| Violation::new(format!("the cache at {start} has no span")))?;
             let offsets = &span.offsets;
             ensure!(
                 cache.front() == Some(&span.first) && cache.iter().is_sorted(),

@@ -98,19 +98,34 @@ struct ModeValue {
     mode: Mode,
 }
 
+/// The reason why a record of the topic is not understood.
+#[derive(Debug, thiserror::Error)]
+pub enum UnknownRecord {
+    #[error("its key: {0}")]
+    Key(serde_json::Error),
+    #[error("its value: {0}")]
+    Value(serde_json::Error),
+    #[error("its key has no subject or version")]
+    IncompleteKey,
+    #[error("id {id} or version {version} is out of range")]
+    OutOfRange { id: i32, version: i32 },
+    #[error("schema contexts are not supported")]
+    InContext,
+}
+
 impl Record {
     /// Parses a record of the topic. Returns `None` for one that changes nothing, and the reason if
     /// it is not understood.
-    pub(super) fn parse(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self>, String> {
+    pub(super) fn parse(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self>, UnknownRecord> {
         let Key { keytype, subject, version, .. } =
-            serde_json::from_slice(key).map_err(|error| format!("its key: {error}"))?;
+            serde_json::from_slice(key).map_err(UnknownRecord::Key)?;
         let subject =
             subject.as_deref().map(plain_subject).transpose()?.filter(|it| !it.is_empty());
         Ok(match keytype {
             KeyType::Schema => match (parse_value::<SchemaValue>(value)?, subject.zip(version)) {
                 (Some(value), _) => Some(value.into_record()?),
                 (None, Some((subject, number))) => Some(Self::RemoveVersion { subject, number }),
-                (None, None) => return Err("its key has no subject or version".to_owned()),
+                (None, None) => return Err(UnknownRecord::IncompleteKey),
             },
             KeyType::DeleteSubject => match parse_value::<DeleteSubjectValue>(value)? {
                 Some(it) => Some(Self::DeleteSubject {
@@ -178,9 +193,9 @@ impl Record {
 }
 
 impl SchemaValue {
-    fn into_record(self) -> Result<Record, String> {
+    fn into_record(self) -> Result<Record, UnknownRecord> {
         if self.id < 0 || self.version < 1 {
-            return Err(format!("id {} or version {} is out of range", self.id, self.version));
+            return Err(UnknownRecord::OutOfRange { id: self.id, version: self.version });
         }
         let mut content = Content {
             schema_type: self.schema_type.unwrap_or_default(),
@@ -207,9 +222,9 @@ impl SchemaValue {
     }
 }
 
-fn plain_subject(subject: &str) -> Result<String, String> {
+fn plain_subject(subject: &str) -> Result<String, UnknownRecord> {
     let plain = default_context_subject(subject).map(str::to_owned);
-    plain.map_err(|_context| "schema contexts are not supported".to_owned())
+    plain.map_err(|_context| UnknownRecord::InContext)
 }
 
 /// Returns the subject of a version in a context, without the name of the context, and its id.
@@ -223,10 +238,10 @@ pub(super) fn id_in(value: &[u8]) -> Option<i32> {
     serde_json::from_slice::<Value>(value).ok()?.get("id")?.as_i64()?.try_into().ok()
 }
 
-fn parse_value<T: DeserializeOwned>(value: Option<&[u8]>) -> Result<Option<T>, String> {
+fn parse_value<T: DeserializeOwned>(value: Option<&[u8]>) -> Result<Option<T>, UnknownRecord> {
     match value {
         None | Some(b"" | b"\"\"") => Ok(None),
-        Some(json) => serde_json::from_slice(json).map_err(|error| format!("its value: {error}")),
+        Some(json) => serde_json::from_slice(json).map_err(UnknownRecord::Value),
     }
 }
 

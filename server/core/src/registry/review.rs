@@ -52,7 +52,9 @@ impl Review {
                 let names = dropped.map(|(name, _)| name.clone()).collect();
                 self.dropped_settings.insert(text("subject").map(str::to_owned), names);
             }
-            (_, None, Err(reason)) if value.is_some() => drop(self.skipped.insert(key, reason)),
+            (_, None, Err(reason)) if value.is_some() => {
+                self.skipped.insert(key, reason.to_string());
+            }
             (_, None, _) => {}
         }
     }

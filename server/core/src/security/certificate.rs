@@ -4,6 +4,7 @@
 //! `ottla://CLUSTER/user/alice`. This distinguishes the nodes of different clusters even if they
 //! share a CA, and prevents a user from impersonating a node.
 
+use super::pki_error::PkiError;
 use super::user::UserName;
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp};
@@ -87,9 +88,8 @@ impl Holder {
 }
 
 /// Parses a DER-encoded certificate.
-pub fn read(der: &[u8]) -> Result<CertificateInfo, String> {
-    let (_, certificate) =
-        parse_x509_certificate(der).map_err(|error| format!("certificate: {error}"))?;
+pub fn read(der: &[u8]) -> Result<CertificateInfo, PkiError> {
+    let (_, certificate) = parse_x509_certificate(der).map_err(PkiError::MalformedCertificate)?;
     let names = certificate.subject_alternative_name().ok().flatten();
     let names = names.map_or(&[][..], |names| &names.value.general_names);
     let uri_holder = names.iter().find_map(|name| {
@@ -197,9 +197,8 @@ impl CertificateAuthority {
     }
 
     /// Loads an existing CA from its key and its certificate, which may be one of a bundle.
-    pub fn read(files: &IssuedCertificate) -> Result<Self, String> {
-        let invalid = |error: rcgen::Error| format!("invalid CA files: {error}");
-        let key = KeyPair::from_pem(&files.key).map_err(invalid)?;
+    pub fn read(files: &IssuedCertificate) -> Result<Self, PkiError> {
+        let key = KeyPair::from_pem(&files.key).map_err(PkiError::InvalidAuthority)?;
         let has_key = |der: &CertificateDer<'_>| {
             parse_x509_certificate(der).is_ok_and(|(_, it)| {
                 *it.public_key().subject_public_key.data == *key.public_key_raw()
@@ -207,15 +206,13 @@ impl CertificateAuthority {
         };
         let bundle: Result<Vec<_>, _> =
             CertificateDer::pem_slice_iter(files.certificate.as_bytes()).collect();
-        let bundle = bundle.map_err(|error| format!("invalid CA certificate: {error}"))?;
-        let der = bundle.into_iter().find(has_key).ok_or("no certificate matches the CA's key")?;
-        let issuer = Issuer::from_ca_cert_der(&der, key).map_err(invalid)?;
+        let bundle = bundle.map_err(PkiError::MalformedAuthority)?;
+        let der = bundle.into_iter().find(has_key).ok_or(PkiError::AuthorityKeyMismatch)?;
+        let issuer = Issuer::from_ca_cert_der(&der, key).map_err(PkiError::InvalidAuthority)?;
         let Holder::Other(name) = read(&der)?.holder else {
-            return Err("the certificate belongs to a node or a user, not to a CA".to_owned());
+            return Err(PkiError::NotAuthority);
         };
-        let cluster = name.parse().map_err(|_other| {
-            format!("the certificate belongs to {name:?}, but the CA's name must be its cluster id")
-        })?;
+        let cluster = name.parse().map_err(|_other| PkiError::AuthorityName(name))?;
         Ok(Self { cluster, issuer, der })
     }
 

@@ -20,7 +20,7 @@ mod issued;
 mod replace;
 mod revoke;
 
-pub use issued::{CertificateRecord, CertificateState};
+pub use issued::{CertificateRecord, CertificateState, HolderKind};
 pub use replace::CaReplacement;
 pub use revoke::Revocation;
 

@@ -53,10 +53,21 @@ impl PartialEq for NameMapping {
 
 impl Eq for NameMapping {}
 
-impl FromStr for NameMapping {
-    type Err = String;
+/// The reason why a text is not a list of mapping rules.
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
+pub enum InvalidMapping {
+    #[error("{0:?}: expected a comma")]
+    MissingComma(String),
+    #[error("{0:?} is neither DEFAULT nor RULE:PATTERN/NAME/")]
+    NotRule(String),
+    #[error("pattern {pattern:?}: {cause}")]
+    Pattern { pattern: String, cause: regex_lite::Error },
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for NameMapping {
+    type Err = InvalidMapping;
+
+    fn from_str(text: &str) -> Result<Self, InvalidMapping> {
         let mut rules = Vec::new();
         let mut rest = text.trim();
         loop {
@@ -65,7 +76,7 @@ impl FromStr for NameMapping {
             match after.trim_start().strip_prefix(',') {
                 Some(next) => rest = next.trim_start(),
                 None if after.trim().is_empty() => break,
-                None => return Err(format!("{after:?}: expected a comma")),
+                None => return Err(InvalidMapping::MissingComma(after.to_owned())),
             }
         }
         Ok(Self { text: text.to_owned(), rules })
@@ -73,16 +84,16 @@ impl FromStr for NameMapping {
 }
 
 /// Parses the first rule of `text`, and returns it with the remaining text.
-fn parse_rule(text: &str) -> Result<(MappingRule, &str), String> {
+fn parse_rule(text: &str) -> Result<(MappingRule, &str), InvalidMapping> {
     if let Some(rest) = text.strip_prefix("DEFAULT") {
         return Ok((MappingRule::CommonName, rest));
     }
-    let invalid = || format!("{text:?} is neither DEFAULT nor RULE:PATTERN/NAME/");
+    let invalid = || InvalidMapping::NotRule(text.to_owned());
     let rest = text.strip_prefix("RULE:").ok_or_else(invalid)?;
     let (pattern, rest) = split_at_slash(rest).ok_or_else(invalid)?;
     let (name, rest) = split_at_slash(rest).ok_or_else(invalid)?;
     let subject = Regex::new(&format!("^(?:{pattern})$"))
-        .map_err(|error| format!("pattern {pattern:?}: {error}"))?;
+        .map_err(|cause| InvalidMapping::Pattern { pattern: pattern.to_owned(), cause })?;
     let (case, rest) = match (rest.strip_prefix('L'), rest.strip_prefix('U')) {
         (Some(rest), _) => (CaseConversion::Lower, rest),
         (None, Some(rest)) => (CaseConversion::Upper, rest),

@@ -26,6 +26,7 @@ pub mod filter;
 pub mod folder;
 pub mod jwt;
 mod mapping;
+pub mod pki_error;
 pub mod quota;
 mod revocation;
 pub mod rights;

@@ -15,6 +15,7 @@
 use super::certificate::{
     CA_VALIDITY_YEARS, CertificateAuthority, Holder, date_after, format_name,
 };
+use super::pki_error::PkiError;
 use super::x509::{Certificate, to_pem};
 use jiff::Span;
 use rcgen::{
@@ -53,14 +54,14 @@ pub(super) struct RevocationList {
 
 impl RevocationList {
     /// Parses all lists of a PEM file, and looks for their signers among `authorities`.
-    pub(super) fn all_in(pem: &[u8], authorities: &[Certificate]) -> Result<Vec<Self>, String> {
+    pub(super) fn all_in(pem: &[u8], authorities: &[Certificate]) -> Result<Vec<Self>, PkiError> {
         CertificateRevocationListDer::pem_slice_iter(pem)
-            .map(|der| Self::from_der(&der.map_err(|error| error.to_string())?, authorities))
+            .map(|der| Self::from_der(&der?, authorities))
             .collect()
     }
 
-    fn from_der(der: &[u8], authorities: &[Certificate]) -> Result<Self, String> {
-        let (_, list) = parse_x509_crl(der).map_err(|error| error.to_string())?;
+    fn from_der(der: &[u8], authorities: &[Certificate]) -> Result<Self, PkiError> {
+        let (_, list) = parse_x509_crl(der)?;
         let issuer = format_name(list.issuer());
         let signer = authorities.iter().find(|ca| {
             ca.info.subject == issuer && list.verify_signature(ca.parsed().public_key()).is_ok()
@@ -120,11 +121,15 @@ pub(super) fn holder_entry(holder: &Holder, cutoff_ms: i64) -> Vec<u8> {
 impl CertificateAuthority {
     /// Returns a certificate revocation list (RFC 5280, section 5) with the entries of
     /// `previous_crl` plus `certificate`.
-    pub fn revoke(&self, certificate: &str, previous_crl: Option<&str>) -> Result<String, String> {
+    pub fn revoke(
+        &self,
+        certificate: &str,
+        previous_crl: Option<&str>,
+    ) -> Result<String, PkiError> {
         let certificate = Certificate::first_in("the certificate", certificate.as_bytes())?;
         let previous = RevocationList::all_in(previous_crl.unwrap_or_default().as_bytes(), &[])?;
         if previous_crl.is_some() && previous.is_empty() {
-            return Err("the previous revocation list is not in PEM format".to_owned());
+            return Err(PkiError::PreviousListNotPem);
         }
         self.sign_list(&previous, vec![certificate.serial])
     }
@@ -134,7 +139,7 @@ impl CertificateAuthority {
         &self,
         previous: &[RevocationList],
         serials: Vec<Vec<u8>>,
-    ) -> Result<String, String> {
+    ) -> Result<String, PkiError> {
         let date = |after: Span| {
             let (year, month, day) = date_after(after);
             date_time_ymd(year, month, day)
@@ -158,7 +163,6 @@ impl CertificateAuthority {
             revoked_certs: revoked.collect(),
             key_identifier_method: KeyIdMethod::Sha256,
         };
-        let signed = list.signed_by(&self.issuer).and_then(|list| list.pem());
-        signed.map_err(|error| error.to_string())
+        Ok(list.signed_by(&self.issuer)?.pem()?)
     }
 }

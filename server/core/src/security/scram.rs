@@ -200,7 +200,7 @@ impl Password {
     }
 
     /// Parses the result of [`Password::export`]. The error does not quote a verifier.
-    pub fn import(verifiers: &[String]) -> Result<Self, String> {
+    pub fn import(verifiers: &[String]) -> Result<Self, InvalidVerifier> {
         let parse = |text: &str| {
             let parts: Vec<&str> = text.splitn(5, ['$', ':']).collect();
             let [name, iterations, salt, stored, server] = parts.as_slice() else { return None };
@@ -218,12 +218,7 @@ impl Password {
         };
         let mut password = Self::default();
         for text in verifiers {
-            let (mechanism, verifier) = parse(text).ok_or_else(|| {
-                format!(
-                    "expected a verifier of the form SCRAM-SHA-256$ITERATIONS:SALT$STOREDKEY:SERVERKEY \
-                     with {ITERATIONS} to {ITERATIONS_MAX} iterations"
-                )
-            })?;
+            let (mechanism, verifier) = parse(text).ok_or(InvalidVerifier)?;
             password.set(mechanism, Some(verifier));
         }
         Ok(password)
@@ -234,6 +229,14 @@ impl Password {
         self.sha_256.is_none() && self.sha_512.is_none()
     }
 }
+
+/// A text is not an exported verifier.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "expected a verifier of the form SCRAM-SHA-256$ITERATIONS:SALT$STOREDKEY:SERVERKEY with \
+     {ITERATIONS} to {ITERATIONS_MAX} iterations"
+)]
+pub struct InvalidVerifier;
 
 /// The SCRAM `client-first-message`, which starts an exchange.
 #[derive(Debug, Clone, PartialEq, Eq)]

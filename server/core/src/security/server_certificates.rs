@@ -1,6 +1,7 @@
 //! The certificates that a node presents: reading them, and choosing one for a client by its SNI
 //! (RFC 6066).
 
+use super::pki_error::PkiError;
 use rustls::client::verify_server_name;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::{self, PemObject};
@@ -36,10 +37,10 @@ pub(super) fn has_name(certified: &CertifiedKey, name: &str) -> bool {
 }
 
 /// Parses the PEM file `file`, which must hold at least one certificate.
-pub(super) fn read_chain(file: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+pub(super) fn read_chain(file: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, PkiError> {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let chain = chain.map_err(|error| format!("{file}: {error}"))?;
-    if chain.is_empty() { Err(format!("{file}: no certificate")) } else { Ok(chain) }
+    let chain = chain.map_err(|error| PkiError::Pem(error).in_file(file))?;
+    if chain.is_empty() { Err(PkiError::NoCertificate.in_file(file)) } else { Ok(chain) }
 }
 
 /// Parses the private key in the PEM file `file`, and checks that it belongs to `chain`.
@@ -48,23 +49,19 @@ pub(super) fn with_key(
     file: &str,
     pem: &[u8],
     provider: &CryptoProvider,
-) -> Result<Arc<CertifiedKey>, String> {
+) -> Result<Arc<CertifiedKey>, PkiError> {
     // PKCS #8 marks an encrypted key in its label, the older formats in a `Proc-Type` header.
     let text = String::from_utf8_lossy(pem);
     if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("4,ENCRYPTED") {
-        return Err(format!(
-            "{file} is encrypted; decrypt it with `openssl pkey -in {file} -out decrypted.key`"
-        ));
+        return Err(PkiError::EncryptedKey { file: file.to_owned() });
     }
     let key = PrivateKeyDer::from_pem_slice(pem).map_err(|error| {
         if matches!(error, pem::Error::NoItemsFound) {
-            format!("{file} is missing or has no private key in PEM format")
+            PkiError::NoKey { file: file.to_owned() }
         } else {
-            format!("{file}: {error}")
+            PkiError::Pem(error).in_file(file)
         }
     })?;
     let certified = CertifiedKey::from_der(chain, key, provider);
-    certified
-        .map(Arc::new)
-        .map_err(|error| format!("{file} does not match its certificate: {error}"))
+    certified.map(Arc::new).map_err(|cause| PkiError::KeyMismatch { file: file.to_owned(), cause })
 }

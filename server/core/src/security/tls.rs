@@ -16,6 +16,7 @@ use super::folder::{
     AUTHORITY, CERTIFICATE, KEY, PUBLIC_CERTIFICATE, PUBLIC_CERTIFICATE_KEY, REVOKED,
 };
 use super::mapping::NameMapping;
+use super::pki_error::PkiError;
 use super::quota::{Bucket, Rate};
 use super::revocation::RevocationList;
 use super::server_certificates::{ServerCertificates, has_name, read_chain, with_key};
@@ -36,7 +37,7 @@ use rustls::server::ResolvesServerCert;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
-use rustls::{CipherSuite, ClientConfig, ServerConfig, SupportedProtocolVersion};
+use rustls::{CertificateError, CipherSuite, ClientConfig, ServerConfig, SupportedProtocolVersion};
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
@@ -109,6 +110,34 @@ struct CurrentTlsConfig {
     peers: Arc<ServerConfig>,
     outbound: Arc<ClientConfig>,
 }
+
+/// The reason why files or a peer's certificate do not identify the expected node.
+#[derive(Debug, thiserror::Error)]
+enum IdentityError {
+    #[error(transparent)]
+    Unusable(#[from] PkiError),
+    #[error("{CERTIFICATE} belongs to {holder}, but this is node {node}")]
+    OtherHolder { holder: Holder, node: NodeId },
+    #[error(
+        "{CERTIFICATE} does not identify a node: it needs the subject alternative names \
+         URI:ottla://CLUSTER_ID/node/{node} and DNS:{NODE_NAME}. To serve clients with a \
+         certificate that lacks them, install it as {PUBLIC_CERTIFICATE} and \
+         {PUBLIC_CERTIFICATE_KEY}"
+    )]
+    NoNodeName { node: NodeId },
+    #[error("the certificate is for cluster {found}, not {expected}")]
+    OtherCluster { found: Uuid, expected: Uuid },
+    #[error("the certificate of {0} does not identify a node of this cluster")]
+    NotPeer(Holder),
+}
+
+/// This machine cannot verify any HTTPS server.
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+#[error(
+    "this machine has no root certificates to verify an HTTPS server; install the \
+     ca-certificates package, or set SSL_CERT_FILE to a CA certificate"
+)]
+pub struct NoRootCertificates;
 
 impl Tls {
     /// Loads the TLS files from a node's directory.
@@ -230,11 +259,11 @@ impl PeerTls for Tls {
         Arc::clone(&self.current().outbound).into()
     }
 
-    fn node_of(&self, certificate: &CertificateDer<'_>) -> Result<NodeId, String> {
-        match certificate::read(certificate)?.holder {
+    fn node_of(&self, certificate: &CertificateDer<'_>) -> io::Result<NodeId> {
+        match certificate::read(certificate).map_err(io::Error::other)?.holder {
             Holder::Node(cluster, node) if cluster == self.cluster => Ok(node),
             other @ (Holder::Node(..) | Holder::User(..) | Holder::Other(_)) => {
-                Err(format!("the certificate of {other} does not identify a node of this cluster"))
+                Err(io::Error::other(IdentityError::NotPeer(other)))
             }
         }
     }
@@ -255,22 +284,16 @@ impl CurrentTlsConfig {
         node: NodeId,
         required: TlsRequirement,
         previous_lists: &[RevocationList],
-    ) -> Result<(Uuid, Self), String> {
+    ) -> Result<(Uuid, Self), IdentityError> {
         let [ca, certificate, key, revoked, public, public_key] = &files;
         let node_key = with_key(read_chain(CERTIFICATE, certificate)?, KEY, key, &provider())?;
-        let info = certificate::read(node_key.end_entity_cert().map_err(error_text)?)?;
+        let info = certificate::read(node_key.end_entity_cert().map_err(PkiError::Tls)?)?;
         let cluster = match info.holder {
             Holder::Node(cluster, holder) if holder == node => cluster,
             other @ (Holder::Node(..) | Holder::User(..)) => {
-                return Err(format!("{CERTIFICATE} belongs to {other}, but this is node {node}"));
+                return Err(IdentityError::OtherHolder { holder: other, node });
             }
-            Holder::Other(_) => {
-                return Err(format!(
-                    "{CERTIFICATE} does not identify a node: it needs the subject alternative names \
-                     URI:ottla://CLUSTER_ID/node/{node} and DNS:{NODE_NAME}. To serve clients with a \
-                     certificate that lacks them, install it as {PUBLIC_CERTIFICATE} and {PUBLIC_CERTIFICATE_KEY}"
-                ));
-            }
+            Holder::Other(_) => return Err(IdentityError::NoNodeName { node }),
         };
         // A cluster of one node works without this name.
         if !has_name(&node_key, NODE_NAME) {
@@ -301,11 +324,11 @@ impl CurrentTlsConfig {
                 &[&TLS13, &TLS12],
             )?;
             config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
-            Ok::<_, String>(Arc::new(config))
+            Ok::<_, PkiError>(Arc::new(config))
         };
         let outbound = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
-            .map_err(error_text)?
+            .map_err(PkiError::Tls)?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(trust.clone()))
             .with_client_cert_resolver(Arc::<SingleCertAndKey>::clone(&node_key));
@@ -334,10 +357,10 @@ fn read_trust(
     ca: &[u8],
     revoked: &[u8],
     previous_lists: &[RevocationList],
-) -> Result<(TrustStore, BTreeSet<String>), String> {
+) -> Result<(TrustStore, BTreeSet<String>), PkiError> {
     let authorities = Certificate::all_in(AUTHORITY, ca)?;
-    let mut lists = RevocationList::all_in(revoked, &authorities)
-        .map_err(|error| format!("{REVOKED}: {error}"))?;
+    let mut lists =
+        RevocationList::all_in(revoked, &authorities).map_err(|error| error.in_file(REVOKED))?;
     let mut lost = BTreeSet::new();
     for previous in previous_lists.iter().filter(|list| !list.entries.is_empty()) {
         if authorities.iter().any(|ca| previous.is_signed_by(ca))
@@ -348,14 +371,14 @@ fn read_trust(
         }
     }
     let trust = TrustStore::new(authorities, lists, provider());
-    Ok((trust.map_err(|error| format!("{AUTHORITY}: {error}"))?, lost))
+    Ok((trust.map_err(|error| error.in_file(AUTHORITY))?, lost))
 }
 
 fn server_config(
     verifier: Arc<dyn ClientCertVerifier>,
     certificates: Arc<impl ResolvesServerCert + 'static>,
     versions: &[&'static SupportedProtocolVersion],
-) -> Result<ServerConfig, String> {
+) -> Result<ServerConfig, PkiError> {
     // rustls uses P-384 for key exchange whenever the client supports it, regardless of
     // preferences, and P-384 is several times as expensive. Every client supports P-256 (RFC 8446
     // §9.1), and most support X25519.
@@ -363,7 +386,7 @@ fn server_config(
     provider.kx_groups.retain(|group| group.name() != rustls::NamedGroup::secp384r1);
     let config = ServerConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(versions)
-        .map_err(error_text)?;
+        .map_err(PkiError::Tls)?;
     Ok(config.with_client_cert_verifier(verifier).with_cert_resolver(certificates))
 }
 
@@ -383,15 +406,13 @@ pub fn provider() -> Arc<CryptoProvider> {
 
 /// Returns an HTTP client for requests to `url`, or explains why this machine cannot verify that
 /// server. The client trusts the system's root certificates and follows no redirect.
-pub fn client_for(url: &str, timeout: Duration) -> Result<reqwest::Client, String> {
+pub fn client_for(url: &str, timeout: Duration) -> Result<reqwest::Client, NoRootCertificates> {
     match client_builder(timeout).build() {
         Ok(client) => Ok(client),
         Err(_no_roots) if Url::parse(url).is_ok_and(|url| url.scheme() == "http") => {
             Ok(client_without_roots(timeout))
         }
-        Err(_no_roots) => Err("this machine has no root certificates to verify an HTTPS server; \
-             install the ca-certificates package, or set SSL_CERT_FILE to a CA certificate"
-            .to_owned()),
+        Err(_no_roots) => Err(NoRootCertificates),
     }
 }
 
@@ -407,18 +428,31 @@ fn client_without_roots(timeout: Duration) -> reqwest::Client {
     client.expect("a client without root certificates reads no files")
 }
 
-/// Adds the remedy to a handshake error whose own text does not suggest one.
+/// A rejected client certificate, for which rustls suggests no remedy.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the client certificate is not X.509 version 3; issue it with an extension, such as \
+     extendedKeyUsage=clientAuth"
+)]
+struct OldCertificate;
+
 fn with_remedy(error: io::Error) -> io::Error {
-    if !error.to_string().contains("UnsupportedCertVersion") {
-        return error;
+    if let Some(rustls::Error::InvalidCertificate(CertificateError::Other(other))) =
+        error.get_ref().and_then(|inner| inner.downcast_ref())
+        && matches!(other.0.downcast_ref(), Some(webpki::Error::UnsupportedCertVersion))
+    {
+        return io::Error::new(error.kind(), OldCertificate);
     }
-    let message = "the client certificate is not X.509 version 3; issue it with an extension, such as extendedKeyUsage=clientAuth";
-    io::Error::new(error.kind(), message)
+    error
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
-fn error_text(error: rustls::Error) -> String {
-    error.to_string()
+/// Returns whether [`Tls::accept`] has failed because the client's certificate is missing or bad.
+pub fn is_about_certificate(error: &io::Error) -> bool {
+    use rustls::Error::{InvalidCertificate, NoCertificatesPresented};
+    error.get_ref().is_some_and(|inner| {
+        inner.is::<OldCertificate>()
+            || matches!(inner.downcast_ref(), Some(InvalidCertificate(_) | NoCertificatesPresented))
+    })
 }
 
 fn read_files(folder: &Path) -> io::Result<TlsFileContents> {
@@ -462,6 +496,6 @@ fn check_private(path: &Path) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::InvalidInput, message))
 }
 
-fn invalid_files(folder: &Path, reason: &str) -> io::Error {
+fn invalid_files(folder: &Path, reason: &IdentityError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, format!("{}: {reason}", folder.display()))
 }

@@ -1,6 +1,7 @@
 //! Decides which certificates a node accepts: rustls verifies a chain, and then none of its
 //! certificates may be revoked.
 
+use super::pki_error::PkiError;
 use super::revocation::RevocationList;
 use super::x509::Certificate;
 use raft::transport::NODE_NAME;
@@ -31,12 +32,12 @@ impl TrustStore {
         mut authorities: Vec<Certificate>,
         lists: Vec<RevocationList>,
         provider: Arc<CryptoProvider>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, PkiError> {
         // A client need not present an intermediate CA that is trusted directly.
         authorities.retain(|ca| !lists.iter().any(|list| list.revokes(ca)));
         let mut roots = RootCertStore::empty();
         for authority in &authorities {
-            roots.add(authority.der.clone()).map_err(|error| error.to_string())?;
+            roots.add(authority.der.clone())?;
         }
         let roots = Arc::new(roots);
         let clients =
@@ -45,8 +46,8 @@ impl TrustStore {
         Ok(Self {
             authorities: authorities.into(),
             lists: lists.into(),
-            clients: clients.build().map_err(|error| error.to_string())?,
-            servers: servers.build().map_err(|error| error.to_string())?,
+            clients: clients.build()?,
+            servers: servers.build()?,
             is_certificate_required: true,
         })
     }

@@ -1,6 +1,7 @@
 //! A parsed certificate of any CA, with the fields that relate it to its issuer and its revocation.
 
 use super::certificate::{self, CertificateInfo, format_name, hex, key_id};
+use super::pki_error::PkiError;
 use super::server_certificates::read_chain;
 use pem::{EncodeConfig, LineEnding, Pem};
 use rustls::pki_types::CertificateDer;
@@ -23,8 +24,8 @@ pub(super) struct Certificate {
 }
 
 impl Certificate {
-    pub(super) fn from_der(der: &[u8]) -> Result<Self, String> {
-        let (_, parsed) = parse_x509_certificate(der).map_err(|error| error.to_string())?;
+    pub(super) fn from_der(der: &[u8]) -> Result<Self, PkiError> {
+        let (_, parsed) = parse_x509_certificate(der)?;
         Ok(Self {
             der: der.to_vec().into(),
             info: certificate::read(der)?,
@@ -35,14 +36,14 @@ impl Certificate {
     }
 
     /// Parses the PEM file `file`, which must hold at least one certificate.
-    pub(super) fn all_in(file: &str, pem: &[u8]) -> Result<Vec<Self>, String> {
+    pub(super) fn all_in(file: &str, pem: &[u8]) -> Result<Vec<Self>, PkiError> {
         let chain = read_chain(file, pem)?;
         let parsed: Result<_, _> = chain.iter().map(|der| Self::from_der(der)).collect();
-        parsed.map_err(|error| format!("{file}: {error}"))
+        parsed.map_err(|error: PkiError| error.in_file(file))
     }
 
     /// Parses the first certificate of the PEM file `file`.
-    pub(super) fn first_in(file: &str, pem: &[u8]) -> Result<Self, String> {
+    pub(super) fn first_in(file: &str, pem: &[u8]) -> Result<Self, PkiError> {
         Ok(Self::all_in(file, pem)?.swap_remove(0))
     }
 

@@ -39,7 +39,7 @@ pub use state::PageSize;
 pub use state::{DISCARDS_MAX, OBJECTS_MAX, Object, ObjectName, Tier, TierChange, TierCommand};
 pub(crate) use state::{Piece, TierExtension};
 pub use store::{
-    MESSAGE_PREFIX, ObjectError, ObjectStore, STALE_GENERATION, StoreError, StoreResult,
-    TierReadError,
+    LocationProblem, MESSAGE_PREFIX, ObjectError, ObjectStore, STALE_GENERATION, StoreError,
+    StoreResult, TierReadError,
 };
 pub(crate) use summary::Summary;

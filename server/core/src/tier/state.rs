@@ -21,7 +21,7 @@
 //! the leader enforces [`OBJECTS_MAX`] and [`DISCARDS_MAX`].
 
 use super::summary::Summary;
-use crate::invariants::{CheckResult, ensure};
+use crate::invariants::{CheckResult, Violation, ensure};
 use protocol::api::{EpochStart, RECOVERY_EPOCH_STEP};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -351,7 +351,9 @@ impl Tier {
             offset = match self.piece_at(offset) {
                 Piece::Object(object) => object.name.next,
                 Piece::Discarded { end } => end,
-                Piece::Unlisted => return Err(format!("no object has offset {offset}")),
+                Piece::Unlisted => {
+                    return Err(Violation::new(format!("no object has offset {offset}")));
+                }
             };
         }
         ensure!(offset == end, "the objects end at {offset} instead of {end}");

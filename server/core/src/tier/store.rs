@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
 use std::ops::Range;
 
@@ -92,3 +93,33 @@ pub const MESSAGE_PREFIX: &str = "tiered storage: ";
 /// Begins the error of a broker that still uses the location, but could not after a restart.
 pub const STALE_GENERATION: &str =
     "cannot replace the object `generation`, so a restart would stop tiering";
+
+/// A broker's problem with the location.
+///
+/// Between brokers and in JSON, a problem is its text. [`STALE_GENERATION`] is therefore the tag of
+/// its variant, and must not change.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub enum LocationProblem {
+    /// The described error stops all use of the location, and so explains other failures.
+    #[error("{0}")]
+    Unusable(String),
+    /// The described error has failed the write of a generation.
+    #[error("{STALE_GENERATION}: {0}")]
+    StaleGeneration(String),
+}
+
+impl From<LocationProblem> for String {
+    fn from(problem: LocationProblem) -> Self {
+        problem.to_string()
+    }
+}
+
+impl From<String> for LocationProblem {
+    fn from(encoded: String) -> Self {
+        match encoded.strip_prefix(STALE_GENERATION).and_then(|rest| rest.strip_prefix(": ")) {
+            Some(error) => Self::StaleGeneration(error.to_owned()),
+            None => Self::Unusable(encoded),
+        }
+    }
+}

@@ -94,7 +94,7 @@ fn parse_number<N: std::str::FromStr + PartialOrd + Default + std::fmt::Display>
     })
 }
 
-fn invalid_request(message: impl Into<String>) -> Error {
+fn invalid_request(message: impl std::fmt::Display) -> Error {
     Error::new(ErrorKind::InvalidRequest, message)
 }
 
@@ -104,12 +104,12 @@ mod tests {
 
     type Headers<'a> = &'a [(&'static str, &'a str)];
 
-    fn parse_headers(headers: Headers<'_>, has_partition: bool) -> Result<Idempotence, String> {
+    fn parse_headers(headers: Headers<'_>, has_partition: bool) -> Result<Idempotence, Error> {
         let mut map = HeaderMap::new();
         for (name, value) in headers {
             map.insert(*name, HeaderValue::from_str(value).unwrap());
         }
-        parse(&map, has_partition).map_err(|error| error.message)
+        parse(&map, has_partition)
     }
 
     #[test]
@@ -164,7 +164,7 @@ mod tests {
             (&[("idempotency-key", &long)], true, "1 to 256"),
         ];
         for (headers, has_partition, expected) in cases {
-            let message = parse_headers(headers, *has_partition).unwrap_err();
+            let message = parse_headers(headers, *has_partition).unwrap_err().message;
             assert!(message.contains(expected), "{headers:?}: {message}");
         }
     }

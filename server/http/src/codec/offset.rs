@@ -29,7 +29,9 @@ pub(crate) fn parse(text: &str) -> Result<FetchFrom, Error> {
         "latest" | "end" => Ok(FetchFrom::Latest),
         _ => {
             if let Some(time) = text.strip_prefix('@') {
-                timestamp::parse(time).map(FetchFrom::Timestamp).map_err(invalid)
+                timestamp::parse(time)
+                    .map(FetchFrom::Timestamp)
+                    .map_err(|error| invalid(&error.to_string()))
             } else if let Some(count) = text.strip_prefix('-') {
                 parse_number(count).map(FetchFrom::Last).ok_or_else(|| invalid("not a count"))
             } else {

@@ -72,7 +72,8 @@ pub(super) async fn import(
     state.check_secured()?;
     let invalid = |message: String| Error::new(ErrorKind::InvalidRequest, message);
     let user = UserName::external(path.get("user")?)?;
-    let password = Password::import(&imported.verifiers).map_err(invalid)?;
+    let password =
+        Password::import(&imported.verifiers).map_err(|error| invalid(error.to_string()))?;
     let roles: BTreeSet<String> = imported.roles.into_iter().collect();
     check_roles(&roles)?;
     let mut tokens = BTreeMap::new();

@@ -162,6 +162,9 @@ impl Framing {
             high_watermark: error.range.map(|(_, end)| end),
             expected_seq: None,
             producer_epoch: None,
+            cause: error.details.cause,
+            first_lost_offset: error.details.lost.as_ref().map(|lost| lost.start),
+            last_lost_offset: error.details.lost.as_ref().map(|lost| lost.end.saturating_sub(1)),
         };
         let json = serde_json::to_string(&body).expect("an error body serializes to JSON");
         self.named_event("error", &json).unwrap_or_else(|| format!("{json}\n").into())

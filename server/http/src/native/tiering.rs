@@ -132,7 +132,7 @@ pub(super) async fn status(
         if sees_cluster || !status.partitions.is_empty() {
             view.nodes.push(NodeTiering {
                 node: status.node,
-                error: status.error,
+                error: status.error.map(String::from),
                 uploaded_bytes: sees_cluster.then_some(status.uploaded_bytes),
                 downloaded_bytes: sees_cluster.then_some(status.downloaded_bytes),
                 failed_requests: sees_cluster.then_some(status.failed_requests),

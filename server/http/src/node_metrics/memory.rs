@@ -34,7 +34,7 @@ impl Collector for NodeMemory {
         let mut family =
             encoder.encode_descriptor("node_memory_limit_bytes", help, None, MetricType::Gauge)?;
         let gauge = ConstGauge::new(i64::try_from(limit.bytes).unwrap_or(i64::MAX));
-        gauge.encode(family.encode_family(&[("source", limit.source)])?)?;
+        gauge.encode(family.encode_family(&[("source", limit.source.name())])?)?;
         let help = "Resident memory of this node without its code, which the kernel can reclaim";
         let gauge = ConstGauge::new(i64::try_from(process::private_bytes()).unwrap_or(i64::MAX));
         gauge.encode(encoder.encode_descriptor(

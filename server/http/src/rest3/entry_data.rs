@@ -172,9 +172,9 @@ impl EntryData {
 mod tests {
     use super::*;
 
-    fn decode(data: &str) -> Result<Option<Vec<u8>>, String> {
+    fn decode(data: &str) -> Result<Option<Vec<u8>>, Error> {
         let data: EntryData = serde_json::from_str(data).unwrap();
-        data.decode(2).map_err(|error| error.message)
+        data.decode(2)
     }
 
     #[test]
@@ -202,7 +202,7 @@ mod tests {
             (r#"{"type":"JSON","schema_id":1,"data":{}}"#, "takes no schema"),
             (r#"{"type":"JSON","data":[[[]]]}"#, "deeper than 2"),
         ] {
-            let message = decode(data).unwrap_err();
+            let message = decode(data).unwrap_err().message;
             assert!(message.contains(expected), "{data}: {message}");
         }
     }

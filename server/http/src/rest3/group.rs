@@ -7,6 +7,7 @@ use crate::extract::{GroupPath, NamedPathParams, TopicPath};
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
+use protocol::api::GroupStatus;
 use protocol::api::{GroupSummary, GroupView, MemberView, PlaceView};
 use protocol::path::segment;
 use serde_json::{Value, json};
@@ -48,13 +49,13 @@ impl<'a> From<&'a GroupView> for GroupFields<'a> {
 
 /// Maps a group state to Kafka's name for it.
 fn kafka_state(state: &str) -> &'static str {
-    match state {
-        "empty" => "EMPTY",
-        "assigning" => "PREPARING_REBALANCE",
-        "reconciling" => "COMPLETING_REBALANCE",
-        "stable" => "STABLE",
-        "dead" => "DEAD",
-        _ => "UNKNOWN",
+    match GroupStatus::parse(state) {
+        GroupStatus::Empty => "EMPTY",
+        GroupStatus::Assigning => "PREPARING_REBALANCE",
+        GroupStatus::Reconciling => "COMPLETING_REBALANCE",
+        GroupStatus::Stable => "STABLE",
+        GroupStatus::Dead => "DEAD",
+        GroupStatus::Unknown => "UNKNOWN",
     }
 }
 

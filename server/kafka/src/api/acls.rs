@@ -246,7 +246,7 @@ fn check_unsecured_change(client: &Client, user: &UserName) -> Result<(), TopicR
     // Earlier releases create the first administrator only in a cluster without any user.
     let level =
         image.require_level(UNSECURED_USERS_LEVEL, "creating users on an unsecured cluster");
-    level.map_err(|message| (ErrorCode::SECURITY_DISABLED, message))?;
+    level.map_err(|error| (ErrorCode::SECURITY_DISABLED, error.message))?;
     if image.access().user(user).is_some_and(|user| user.is_admin) {
         let message = format!("only a node with --secure can change administrator {user}");
         return Err((ErrorCode::SECURITY_DISABLED, message));

@@ -161,19 +161,27 @@ async fn send<T: DeserializeOwned>(request: RequestBuilder) -> Result<T, ApiErro
 /// Trusts a status code only with the API server's own body, because a proxy may send any code.
 fn classify(code: StatusCode, body: &[u8]) -> ApiError {
     #[derive(Deserialize)]
+    enum Reason {
+        NotFound,
+        Unauthorized,
+        Forbidden,
+        #[serde(other)]
+        Other,
+    }
+    #[derive(Deserialize)]
     struct Status {
-        reason: String,
+        reason: Reason,
         message: String,
     }
     let Ok(Status { reason, message }) = serde_json::from_slice(body) else {
         return ApiError::Unavailable(code.to_string());
     };
-    match reason.as_str() {
-        "NotFound" => ApiError::Missing(format!(
+    match reason {
+        Reason::NotFound => ApiError::Missing(format!(
             "{message}; apply the chart or manifests with the intended replicas"
         )),
-        "Unauthorized" | "Forbidden" => ApiError::Denied(message),
-        _ => ApiError::Unavailable(message),
+        Reason::Unauthorized | Reason::Forbidden => ApiError::Denied(message),
+        Reason::Other => ApiError::Unavailable(message),
     }
 }
 

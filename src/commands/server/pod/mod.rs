@@ -25,7 +25,7 @@ use placement::Placement;
 use roster::Roster;
 use serde::{Deserialize, Serialize};
 use server::Server;
-use server_core::config::{Config, InitialMember, KafkaListener};
+use server_core::config::{Config, InitialMember, InvalidFlag, KafkaListener};
 use std::convert::Infallible;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -133,7 +133,7 @@ impl Pod {
             save(&plan);
             break plan;
         };
-        configure(config, &names, &plan).map_err(refusal)?;
+        configure(config, &names, &plan).map_err(|error| refusal(error.to_string()))?;
         Ok(Some(Self {
             names,
             api,
@@ -207,7 +207,7 @@ fn saved_plan(volume: Volume, error: ApiError) -> Result<Plan, ApiError> {
     }
 }
 
-fn configure(config: &mut Config, names: &Names, plan: &Plan) -> Result<(), String> {
+fn configure(config: &mut Config, names: &Names, plan: &Plan) -> Result<(), InvalidFlag> {
     // A socket on `[::]` accepts both address families, but needs IPv6 in the pod.
     let any = if names.has_ipv6 { "[::]" } else { "0.0.0.0" };
     let host = names.host(names.ordinal);

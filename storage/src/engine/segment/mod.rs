@@ -52,10 +52,7 @@ pub(crate) use versions::Versions;
 
 use super::batches::{BatchRead, ReadPlan};
 use super::repair::{Rebuild, Search};
-use super::{
-    Engine, Frame, KnownSegmentState, ListedSegment, NextFrames, OnCorruption, RecoverError,
-    SegmentId,
-};
+use super::{Engine, Frame, KnownSegmentState, ListedSegment, NextFrames, RecoverError, SegmentId};
 use crate::disk::{Disk, DiskFile};
 use crate::finding::{Finding, Restart};
 use crate::{
@@ -480,7 +477,6 @@ impl SegmentEngine {
         &self,
         segment: SegmentId,
         known: KnownSegmentState,
-        on_corruption: OnCorruption,
     ) -> Result<Vec<Header>, RecoverError> {
         let file = self.open_file(segment, known)?;
         // A process that was killed while creating the segment may have left its directory entry
@@ -506,9 +502,6 @@ impl SegmentEngine {
                 let stop = scan.observations.stop;
                 tracing::warn!(%path, byte = end, ?after, ?stop, later, "truncating a torn tail");
                 active.torn_end = scan.torn_end;
-                active.truncate_to_extent()?;
-            }
-            TailRecoveryDecision::Reject { .. } if on_corruption == OnCorruption::Truncate => {
                 active.truncate_to_extent()?;
             }
             TailRecoveryDecision::Reject { reason } => {
@@ -572,15 +565,7 @@ impl Engine for SegmentEngine {
         segment: SegmentId,
         known: KnownSegmentState,
     ) -> Result<Vec<Header>, RecoverError> {
-        self.scan_and_activate(segment, known, OnCorruption::Fail)
-    }
-
-    fn salvage(
-        &self,
-        segment: SegmentId,
-        known: KnownSegmentState,
-    ) -> Result<Vec<Header>, RecoverError> {
-        self.scan_and_activate(segment, known, OnCorruption::Truncate)
+        self.scan_and_activate(segment, known)
     }
 
     fn open_sealed(&self, segment: SegmentId, base_offset: Offset) -> Result<(), RecoverError> {

@@ -82,8 +82,10 @@ pub(super) fn open(
             };
             (Some(tables), reason)
         }
-        Ok((Err(error), tables)) if is_damage(&error) => (Some(tables), error.to_string()),
-        Err(error) if is_damage(&error) => (None, error.to_string()),
+        Ok((Err(error), tables)) if is_damage(&error) => {
+            (Some(tables), seal::Damage::Unreadable(error))
+        }
+        Err(error) if is_damage(&error) => (None, seal::Damage::Unreadable(error)),
         Ok((Err(error), _)) | Err(error) => return Err(error),
     };
 

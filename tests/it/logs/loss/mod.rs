@@ -116,13 +116,17 @@ async fn damage(site: &mut Site, edit: impl Fn(&[Frame])) {
 /// Waits until a read at `offset` names a loss, and returns the command in its message.
 pub async fn await_loss(site: &Site, offset: u64, subject: &str) -> String {
     let line = format!("GET /v1/topics/t/partitions/0/records?offset={offset}");
-    let message = eventually("the loss is named", async || {
+    let body = eventually("the loss is named", async || {
         let (status, body) = site.send(&line, Value::Null).await;
         assert!(!status.is_success(), "{body}");
-        body["message"].as_str().filter(|it| it.contains("no copy is left")).map(str::to_owned)
+        body["message"].as_str()?.contains("no copy is left").then_some(body)
     })
     .await;
+    let message = body["message"].as_str().unwrap();
     assert!(message.contains(subject), "{message}");
+    let named = format!("offsets {} to {}", body["first_lost_offset"], body["last_lost_offset"]);
+    let has_both_ends = !message.contains("offsets from") && !message.contains("entries before");
+    assert_eq!(message.contains(&named), has_both_ends, "{body}");
     message.split_once("`ottla ").unwrap().1.trim_end_matches('`').to_owned()
 }
 

@@ -25,7 +25,6 @@ use parking_lot::Mutex;
 use planted::planted;
 use protocol::api::{PartitionHistory, TransactionSpans};
 use protocol::batch::RecordBatch;
-use server_core::loss;
 use server_core::tasks::blocking;
 use sha2::{Digest, Sha256};
 use std::collections::VecDeque;
@@ -472,9 +471,7 @@ impl Reader<'_> {
     async fn read(&mut self, from: u64) -> Result<(Page, History), Error> {
         let lost = match read_with_history(&self.job.log, from).await {
             Ok(read) => return Ok(read),
-            Err(error) => {
-                loss::offsets_in(&error.message).filter(|it| it.contains(&from)).ok_or(error)?
-            }
+            Err(error) => error.lost_offsets().filter(|it| it.contains(&from)).ok_or(error)?,
         };
         // A later backup must not reuse these files, and pass for complete.
         self.state.compaction = None;
@@ -518,7 +515,7 @@ async fn has_last_batch(
 ) -> Result<Option<bool>, Error> {
     let Some(expected) = saved.last_batch else { return Ok(None) };
     let page = match log.read(expected.base_offset, 1).await {
-        Err(error) if loss::offsets_in(&error.message).is_some() => return Ok(None),
+        Err(error) if error.lost_offsets().is_some() => return Ok(None),
         page => page?,
     };
     let actual =

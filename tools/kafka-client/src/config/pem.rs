@@ -151,7 +151,9 @@ impl Format {
             Self::Pkcs12 => "a PKCS #12 key store",
             Self::Der => "a DER file",
         };
-        let note = if command.contains("openssl pkcs12") {
+        let reads_pkcs12 = matches!(self, Self::Pkcs12)
+            || (matches!(self, Self::JavaKeyStore) && !matches!(purpose, Purpose::Trust));
+        let note = if reads_pkcs12 {
             "; add -legacy if openssl reports an unsupported algorithm"
         } else {
             ""

@@ -2,6 +2,7 @@
 
 use super::{CHANGE_TIMEOUT, Cluster};
 use protocol::TopicName;
+use server_core::tier::LocationProblem;
 use server_core::tier::{Manifest, ManifestListing, manifest_directory};
 use simulation::DiskCopy;
 use std::time::Duration;
@@ -42,8 +43,9 @@ impl Cluster {
         drop(broker);
         sleep(SEVERAL_SWEEPS).await;
         assert!(self.bucket().objects() == objects, "a clone has changed the bucket");
-        let says_why =
-            |error: &Option<String>| error.as_ref().is_some_and(|it| it.contains("same id"));
+        let says_why = |error: &Option<LocationProblem>| {
+            error.as_ref().is_some_and(|it| it.to_string().contains("same id"))
+        };
         assert!(errors.iter().all(says_why), "a clone reports {errors:?}");
         self.swap_disks(&mut copies);
     }

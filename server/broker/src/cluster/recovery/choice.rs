@@ -61,7 +61,7 @@ pub(super) enum Choice {
     /// The group needs no recovery.
     Leave,
     /// The group has no quorum of intact replicas, and is not recovered for this reason.
-    Blocked(String),
+    Blocked(Obstacle),
     /// No replica can be the source.
     NothingLeft,
     Continue(Source),
@@ -71,9 +71,73 @@ pub(super) enum Choice {
 pub(super) struct Source {
     pub(super) node: NodeId,
     pub(super) end: ReplicaEnd,
-    pub(super) warnings: Vec<String>,
-    /// The entries that the source lacks, and that other replicas have or had.
-    pub(super) dropped: Vec<String>,
+    pub(super) warnings: Vec<Warning>,
+    pub(super) dropped: Vec<Dropped>,
+}
+
+/// The reason why a group is not recovered.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    /// An intact quorum may still elect a leader.
+    NoLeaderYet,
+    /// A replica lacks disk space or file descriptors.
+    Shortage,
+    /// `other` may have entries that are damaged in `source`.
+    MayHeal {
+        other: NodeId,
+        source: NodeId,
+    },
+    /// The named source of a coordinator is damaged, and this replica is not.
+    OtherIsIntact(NodeId),
+    /// A damaged coordinator still has a leader.
+    StillServes {
+        source: NodeId,
+    },
+    /// A coordinator has stopped, but its damage is not proven.
+    MayBeIntact {
+        source: NodeId,
+    },
+    /// A majority of the replicas remains, and all are damaged.
+    NoneIntact,
+    HasLeader,
+    /// The source was not read in full, and the operator has not named it.
+    Unverified {
+        source: NodeId,
+        drops_entries: bool,
+    },
+    /// The recovery would drop entries, and the operator has not named the source.
+    WouldDrop {
+        source: NodeId,
+        first: Dropped,
+    },
+}
+
+/// A flaw of the source.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Warning {
+    Unverified,
+    Differs,
+    StaysDamaged { fault: String },
+}
+
+/// Entries that the source lacks, and that the replica on `node` has or had.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Dropped {
+    pub(super) node: NodeId,
+    pub(super) extent: Extent,
+    /// Whether they are at the end of a replica that is known to differ.
+    pub(super) is_distrusted: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Extent {
+    Offsets(Range<u64>),
+    /// Entries without offsets.
+    NewerEntries,
+    /// The end of the partition's replica is unknown.
+    AnyOffsetsFrom(u64),
+    /// The end of the coordinator's replica is unknown.
+    AnyNewerEntries,
 }
 
 impl Inspection {
@@ -111,18 +175,14 @@ impl Case {
 
     pub(super) fn choose(&self) -> Choice {
         let has_brokers = self.is_majority(|_| true);
-        let blocked = |reason: &str| Choice::Blocked(format!("{reason}{}", self.describe_faults()));
         if self.has_intact_quorum() && self.has_leader {
             return Choice::Leave;
         }
         if self.has_intact_quorum() && self.named.is_none() {
-            return blocked(&format!(
-                "it has no leader yet; if that lasts, run `{} BROKER`",
-                self.command()
-            ));
+            return Choice::Blocked(Obstacle::NoLeaderYet);
         }
         if self.replicas.iter().any(|it| it.found.is_transient) {
-            return blocked("a replica lacks disk space or file descriptors; provide them first");
+            return Choice::Blocked(Obstacle::Shortage);
         }
         let candidates = self
             .replicas
@@ -135,36 +195,27 @@ impl Case {
         let Some(source) = source else { return Choice::NothingLeft };
         let others = || self.replicas.iter().filter(|it| it.node != source.node);
         if let Some(other) = others().find(|it| it.found.may_heal(&source.found)) {
-            return blocked(&format!(
-                "broker {} may have entries that are damaged on broker {}; let them heal, which \
-                 needs a repair-after-ms above 0",
-                other.node, source.node
-            ));
+            return Choice::Blocked(Obstacle::MayHeal { other: other.node, source: source.node });
         }
         if source.found.fault.is_some() && self.is_coordinator {
             if let Some(other) = others().find(|it| it.found.fault.is_none() && !it.is_joining) {
-                return blocked(&format!("the replica on broker {} is intact", other.node));
+                return Choice::Blocked(Obstacle::OtherIsIntact(other.node));
             }
             // Only proven damage in a stopped coordinator shows that its state is out of reach.
             let has_holes = self.replicas.iter().all(|it| !it.found.holes.is_empty());
-            let remedy = match (has_brokers && self.has_leader, has_holes) {
-                _ if self.named.is_some() => return Choice::NothingLeft,
-                (false, true) => return Choice::NothingLeft,
-                (true, _) => "it still serves its groups, so save their offsets",
-                (false, false) => "its state may be intact, so correct the fault and restart",
+            return match (has_brokers && self.has_leader, has_holes) {
+                _ if self.named.is_some() => Choice::NothingLeft,
+                (false, true) => Choice::NothingLeft,
+                (true, _) => Choice::Blocked(Obstacle::StillServes { source: source.node }),
+                (false, false) => Choice::Blocked(Obstacle::MayBeIntact { source: source.node }),
             };
-            return blocked(&format!(
-                "{remedy}; to empty it, run `{} {} --recreate-coordinators`",
-                self.command(),
-                source.node
-            ));
         }
         if source.found.fault.is_some() && has_brokers && self.named.is_none() {
-            return blocked("no replica is intact; accept a loss with `ottla topic discard`");
+            return Choice::Blocked(Obstacle::NoneIntact);
         }
         if has_brokers && self.has_leader {
             // The leader would keep acknowledging records after the source was measured.
-            return blocked("it still has a leader, so its damaged replicas can heal");
+            return Choice::Blocked(Obstacle::HasLeader);
         }
         self.continue_from(source)
     }
@@ -173,78 +224,50 @@ impl Case {
         let Replica { node, found, .. } = source;
         // A running source may have dropped its own end. A discard skips that of a stopped one.
         let others = self.replicas.iter().filter(|it| it.node != *node || found.is_running);
-        let mut dropped: Vec<String> =
-            others.filter_map(|it| self.describe_excess(it, found)).collect();
+        let mut dropped: Vec<_> = others.filter_map(|it| self.excess(it, found)).collect();
         for other in self.replicas.iter().filter(|it| it.node != *node) {
             let first = found.missing.start.max(other.found.end.log_start);
             let end = found.missing.end.min(other.found.end.end);
             if first < end {
-                let (last, other) = (end - 1, other.node);
-                dropped.push(format!(
-                    "offsets {first} to {last} are lost with the replica on broker {other}"
-                ));
+                let extent = Extent::Offsets(first..end);
+                dropped.push(Dropped { node: other.node, extent, is_distrusted: false });
             }
         }
-        let mut warnings = Vec::new();
-        if self.replicas.len() > 1 && !found.is_verified {
-            warnings.push(format!(
-                "the replica on broker {node} was not checked for damage, which needs a longer \
-                 timeout or a newer version"
-            ));
+        let is_unverified = self.replicas.len() > 1 && !found.is_verified;
+        if self.named.is_none() && is_unverified {
+            let drops_entries = !dropped.is_empty();
+            return Choice::Blocked(Obstacle::Unverified { source: *node, drops_entries });
         }
-        if let (None, Some(risk)) = (self.named, warnings.first().or(dropped.first())) {
-            let consent = if dropped.is_empty() { "" } else { " --reuse-offsets" };
-            return Choice::Blocked(format!(
-                "{risk}; to accept that, run `{} {node}{consent}`",
-                self.command()
-            ));
+        if let (None, Some(first)) = (self.named, dropped.first()) {
+            return Choice::Blocked(Obstacle::WouldDrop { source: *node, first: first.clone() });
         }
-        if source.is_distrusted {
-            warnings.push(format!(
-                "the replica on broker {node} is known to differ from others, so it may lack records"
-            ));
-        }
-        warnings.extend(found.fault.iter().map(|fault| {
-            format!(
-                "the replica on broker {node} stays damaged until `ottla topic discard`: {fault}"
-            )
-        }));
+        let warnings = [
+            is_unverified.then_some(Warning::Unverified),
+            source.is_distrusted.then_some(Warning::Differs),
+            found.fault.clone().map(|fault| Warning::StaysDamaged { fault }),
+        ];
+        let warnings = warnings.into_iter().flatten().collect();
         Choice::Continue(Source { node: *node, end: found.end, warnings, dropped })
     }
 
-    /// Describes what `other` has or had beyond the end of `source`.
-    fn describe_excess(&self, other: &Replica, source: &Inspection) -> Option<String> {
-        let Replica { node, found, .. } = other;
+    /// Returns what `other` has or had beyond the end of `source`.
+    fn excess(&self, other: &Replica, source: &Inspection) -> Option<Dropped> {
+        let Replica { node, found, is_distrusted, .. } = other;
         let from = source.end.end;
-        let subject = match (found.has_known_end, self.is_coordinator) {
+        let extent = match (found.has_known_end, self.is_coordinator) {
             (true, _) if found.end.last <= source.end.last => return None,
-            (true, false) if found.end.end > from => {
-                format!("offsets {from} to {}", found.end.end - 1)
-            }
-            (true, _) => "the newer entries".to_owned(),
-            (false, false) => format!("any offsets from {from} on"),
-            (false, true) => "any newer entries".to_owned(),
+            (true, false) if found.end.end > from => Extent::Offsets(from..found.end.end),
+            (true, _) => Extent::NewerEntries,
+            (false, false) => Extent::AnyOffsetsFrom(from),
+            (false, true) => Extent::AnyNewerEntries,
         };
-        let remark = if other.is_distrusted { ", which is known to differ" } else { "" };
-        Some(format!("{subject} are lost with the replica on broker {node}{remark}"))
-    }
-
-    /// Returns the command that recovers only this group, up to the id of the source.
-    fn command(&self) -> String {
-        // The name of a coordinator begins with its flag.
-        let flag = if self.is_coordinator { "--" } else { "--partition " };
-        format!("ottla recover apply --cluster ID {flag}{} --from", self.name)
-    }
-
-    fn describe_faults(&self) -> String {
-        let describe =
-            |it: &Replica| Some(format!(" (broker {}: {})", it.node, it.found.fault.as_ref()?));
-        self.replicas.iter().filter_map(describe).collect()
+        Some(Dropped { node: *node, extent, is_distrusted: *is_distrusted })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::Choice::{Blocked, Leave, NothingLeft};
     use super::*;
     use raft::GroupId;
 
@@ -304,43 +327,64 @@ mod tests {
         let behind = [intact(1, 7), damaged(2, 9, 3..4)];
         let same_hole = [damaged(1, 9, 3..4), damaged(2, 9, 2..5)];
         let other_holes = [damaged(1, 9, 3..6), damaged(2, 9, 2..5)];
+        let [one, two] = [NodeId(1), NodeId(2)];
+        let on_two = |extent| Dropped { node: two, extent, is_distrusted: false };
+        let would_drop = |first| Blocked(Obstacle::WouldDrop { source: one, first });
+        let from = |node, last, warnings, dropped| {
+            let end = intact(node, last).found.end;
+            Choice::Continue(Source { node: NodeId(node), end, warnings, dropped })
+        };
+        let may_heal = || Blocked(Obstacle::MayHeal { other: two, source: one });
+        let stays_damaged = Warning::StaysDamaged { fault: "crc".to_owned() };
         for (case, expected) in [
-            (led(case(3, &[intact(1, 9), intact(2, 9)])), "Leave"),
-            (case(3, &[intact(1, 9), intact(2, 9)]), "no leader yet"),
-            (case(3, &[]), "NothingLeft"),
-            (case(5, &[intact(1, 8), intact(2, 9)]), "from 2 [] []"),
-            (case(5, &[incomplete.clone(), intact(2, 8)]), "Blocked(\"offsets 0 to 3 are lost"),
-            (coordinator(case(1, &[stopped])), "its state may be intact"),
-            (led(coordinator(case(3, &same_hole))), "it still serves its groups"),
-            (named(led(coordinator(case(3, &same_hole)))), "NothingLeft"),
+            (led(case(3, &[intact(1, 9), intact(2, 9)])), Leave),
+            (case(3, &[intact(1, 9), intact(2, 9)]), Blocked(Obstacle::NoLeaderYet)),
+            (case(3, &[]), NothingLeft),
+            (case(5, &[intact(1, 8), intact(2, 9)]), from(2, 9, vec![], vec![])),
+            (
+                case(5, &[incomplete.clone(), intact(2, 8)]),
+                would_drop(on_two(Extent::Offsets(0..4))),
+            ),
+            (coordinator(case(1, &[stopped])), Blocked(Obstacle::MayBeIntact { source: one })),
+            (led(coordinator(case(3, &same_hole))), Blocked(Obstacle::StillServes { source: one })),
+            (named(led(coordinator(case(3, &same_hole)))), NothingLeft),
             (
                 named(coordinator(case(3, &[damaged(1, 9, 8..9), intact(2, 5)]))),
-                "broker 2 is intact",
+                Blocked(Obstacle::OtherIsIntact(two)),
             ),
-            (case(5, &[incomplete, intact(2, 9)]), "from 2 [] []"),
-            (case(5, &[unchecked, intact(2, 8)]), "Blocked(\"the replica on broker 1 was not"),
-            (case(3, &[damaged(1, 9, 3..4), intact(2, 9)]), "from 2 [] []"),
-            (case(3, &behind), "Blocked(\"offsets 7 to 8 are lost"),
-            (named(case(3, &behind)), "from 1 [] [\"offsets 7 to 8 are lost"),
-            (case(3, &behind), "--partition t-0 --from 1 --reuse-offsets`"),
-            (named(led(case(3, &behind))), "still has a leader"),
-            (case(3, &[intact(1, 9), damaged(2, 4, 5..u64::MAX)]), "Blocked(\"any offsets from 9"),
-            (case(3, &same_hole), "no replica is intact"),
-            (named(case(3, &same_hole)), "from 1 [\"the replica on broker 1 stays damaged"),
-            (named(case(3, &other_holes)), "broker 2 may have entries"),
-            (coordinator(case(3, &same_hole)), "NothingLeft"),
-            (coordinator(case(3, &other_holes)), "broker 2 may have entries"),
-            (case(5, &[differing(1, 7), intact(2, 7)]), "from 2 [] []"),
-            (case(5, &[differing(1, 8), intact(2, 7)]), "known to differ; to accept"),
-            (case(3, &[differing(1, 7)]), "from 1 [\"the replica on broker 1 is known to differ"),
+            (case(5, &[incomplete, intact(2, 9)]), from(2, 9, vec![], vec![])),
+            (
+                case(5, &[unchecked, intact(2, 8)]),
+                Blocked(Obstacle::Unverified { source: one, drops_entries: false }),
+            ),
+            (case(3, &[damaged(1, 9, 3..4), intact(2, 9)]), from(2, 9, vec![], vec![])),
+            (case(3, &behind), would_drop(on_two(Extent::Offsets(7..9)))),
+            (named(case(3, &behind)), from(1, 7, vec![], vec![on_two(Extent::Offsets(7..9))])),
+            (named(led(case(3, &behind))), Blocked(Obstacle::HasLeader)),
+            (
+                case(3, &[intact(1, 9), damaged(2, 4, 5..u64::MAX)]),
+                would_drop(on_two(Extent::AnyOffsetsFrom(9))),
+            ),
+            (case(3, &same_hole), Blocked(Obstacle::NoneIntact)),
+            (named(case(3, &same_hole)), from(1, 9, vec![stays_damaged], vec![])),
+            (named(case(3, &other_holes)), may_heal()),
+            (coordinator(case(3, &same_hole)), NothingLeft),
+            (coordinator(case(3, &other_holes)), may_heal()),
+            (case(5, &[differing(1, 7), intact(2, 7)]), from(2, 7, vec![], vec![])),
+            (
+                case(5, &[differing(1, 8), intact(2, 7)]),
+                Blocked(Obstacle::WouldDrop {
+                    source: two,
+                    first: Dropped {
+                        node: one,
+                        extent: Extent::Offsets(7..8),
+                        is_distrusted: true,
+                    },
+                }),
+            ),
+            (case(3, &[differing(1, 7)]), from(1, 7, vec![Warning::Differs], vec![])),
         ] {
-            let choice = case.choose();
-            let text = if let Choice::Continue(Source { node, warnings, dropped, .. }) = &choice {
-                format!("from {node} {warnings:?} {dropped:?}")
-            } else {
-                format!("{choice:?}")
-            };
-            assert!(text.contains(expected), "{text} lacks {expected}: {case:?}");
+            assert_eq!(case.choose(), expected, "{case:?}");
         }
     }
 }

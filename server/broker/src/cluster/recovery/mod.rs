@@ -17,6 +17,7 @@ mod metadata;
 mod metadata_log;
 mod plan;
 mod survey;
+mod wording;
 
 pub use audit::record_recovery;
 pub(crate) use coordinators::RecreateCoordinators;
@@ -62,12 +63,12 @@ impl Cluster {
             return Err(refusal(format!("broker {broker} is running, so it is not lost")));
         }
         if request.recreate_coordinators {
-            image.require_level(RECOVERY_LEVEL, "recreating a coordinator").map_err(refusal)?;
+            image.require_level(RECOVERY_LEVEL, "recreating a coordinator")?;
         }
         let scope = Scope { image: &image, lost: &lost, named: named_source(&image, request)? };
         let findings = Box::pin(self.survey_groups(&scope, deadline)).await?;
         let snapshot = self.snapshot_with_logs(&image, MEASURE_TIMEOUT).await;
-        plan::plan(&scope, &snapshot, request, &findings).map_err(refusal)
+        plan::plan(&scope, &snapshot, request, &findings)
     }
 
     /// Carries out a plan that was just made.

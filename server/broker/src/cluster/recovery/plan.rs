@@ -2,9 +2,11 @@
 
 use super::choice::{Choice, Source};
 use super::survey::{Findings, Scope, describe_silence};
+use super::wording::{describe_dropped, describe_obstacle, describe_warning};
 use crate::planner::{Condition, Projection, Purpose, Snapshot, placements};
 use protocol::api::{RecoveryRequest, RecoveryView, SurvivorView};
 use raft::{GroupId, NodeId};
+use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{BrokerState, NewPlacement, Placement};
 
 /// The plan of a recovery.
@@ -28,7 +30,8 @@ pub(super) fn plan(
     snapshot: &Snapshot,
     request: &RecoveryRequest,
     findings: &Findings,
-) -> Result<Recovery, String> {
+) -> Result<Recovery, Error> {
+    let refusal = |reason| Error::new(ErrorKind::PolicyViolation, reason);
     let image = scope.image;
     let mut projection = Projection::new(image, snapshot);
     let mut survivors = Vec::new();
@@ -36,22 +39,23 @@ pub(super) fn plan(
     let mut report = RecoveryView::new(request.lost.clone());
     for placement in placements(image) {
         let group = placement.group;
-        let choice = match (findings.cases.get(&group), findings.silent.get(&group)) {
-            (Some(case), _) => case.choose(),
-            (None, Some(broker)) => {
-                let remaining = placement.replicas.iter().filter(|node| !scope.is_lost(**node));
-                if remaining.count() <= placement.replicas.len() / 2 {
-                    return Err(describe_silence(*broker));
-                }
-                Choice::Blocked(describe_silence(*broker))
-            }
-            (None, None) => continue,
-        };
         let name = image.name_of(group);
         let named = |text: String| format!("{name}: {text}");
-        match choice {
+        let Some(case) = findings.cases.get(&group) else {
+            if let Some(broker) = findings.silent.get(&group) {
+                let remaining = placement.replicas.iter().filter(|node| !scope.is_lost(**node));
+                if remaining.count() <= placement.replicas.len() / 2 {
+                    return Err(refusal(describe_silence(*broker)));
+                }
+                report.blocked.push(named(describe_silence(*broker)));
+            }
+            continue;
+        };
+        match case.choose() {
             Choice::Leave => {}
-            Choice::Blocked(reason) => report.blocked.push(named(reason)),
+            Choice::Blocked(obstacle) => {
+                report.blocked.push(named(describe_obstacle(case, &obstacle)));
+            }
             Choice::NothingLeft if image.is_coordinator(group) && request.recreate_coordinators => {
                 recreated.push(group);
                 report.recreated.push(name);
@@ -62,8 +66,8 @@ pub(super) fn plan(
             }
             Choice::Continue(Source { node, end, warnings, dropped }) => {
                 let replicas = place(scope, snapshot, &mut projection, placement, node);
-                report.warnings.extend(warnings.into_iter().map(named));
-                report.dropped.extend(dropped.into_iter().map(named));
+                report.warnings.extend(warnings.iter().map(|it| named(describe_warning(node, it))));
+                report.dropped.extend(dropped.iter().map(describe_dropped).map(named));
                 report.survivors.push(SurvivorView {
                     name,
                     had: placement.replicas.iter().map(|node| node.0).collect(),
@@ -83,7 +87,7 @@ pub(super) fn plan(
         let healthy = || {
             format!("{} has a leader and a quorum, so it needs no recovery", image.name_of(group))
         };
-        return Err(report.blocked.pop().unwrap_or_else(healthy));
+        return Err(refusal(report.blocked.pop().unwrap_or_else(healthy)));
     }
     Ok(Recovery { survivors, recreated, reuses_offsets: request.reuse_offsets, report })
 }

@@ -4,6 +4,7 @@ use super::log::Class;
 use super::outages::{Outage, START_TOLERANCE_MS};
 use super::record::{EventPosition, Fact, Record, Report, Reports};
 use jiff::Timestamp;
+use serde::Deserialize;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -24,13 +25,28 @@ pub struct EventGap {
     pub kind: &'static str,
     /// `unobserved`, `unreachable`, `evicted`, `lost`, `unsaved`, `removed`, `truncated` or
     /// `unknown-id`.
-    pub reason: &'static str,
+    #[schema(value_type = String)]
+    pub reason: GapReason,
     /// A human-readable description of the gap.
     pub text: String,
 }
 
+/// The reason why events may be missing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum GapReason {
+    Unobserved,
+    Unreachable,
+    Evicted,
+    Lost,
+    Unsaved,
+    Removed,
+    Truncated,
+    UnknownId,
+}
+
 impl EventGap {
-    pub(crate) fn new(reason: &'static str, node: u64, at_ms: i64, text: String) -> Self {
+    pub(crate) fn new(reason: GapReason, node: u64, at_ms: i64, text: String) -> Self {
         Self { at_ms, from_ms: None, node, number: 0, kind: "gap", reason, text }
     }
 
@@ -44,7 +60,7 @@ impl EventGap {
 
     /// Returns whether the gap closes when its node responds again. Every response repeats it.
     pub fn is_temporary(&self) -> bool {
-        self.reason == "unreachable"
+        self.reason == GapReason::Unreachable
     }
 }
 
@@ -64,7 +80,7 @@ pub(super) fn find(
             gaps.extend(of_node(*node, report, outages, position));
         } else {
             let text = format!("the events of node {node} are missing: it does not return them");
-            gaps.push(EventGap::new("unreachable", *node, now_ms, text));
+            gaps.push(EventGap::new(GapReason::Unreachable, *node, now_ms, text));
         }
     }
     gaps.retain(|gap| gap.at_ms >= position.since_ms || gap.is_temporary());
@@ -80,14 +96,14 @@ fn of_node(
     let is_new = |record: &&Record| !position.has_passed(record);
     let lost = |record: &Record, cause: &str| {
         let text = format!("earlier events of node {node} are lost: {cause}");
-        EventGap::new("lost", node, record.event.at_ms, text)
+        EventGap::new(GapReason::Lost, node, record.event.at_ms, text)
     };
     let mut gaps = Vec::new();
     for record in report.evicted.iter().filter(is_new) {
         let class = Class::of(record);
         let (limit, subject) = (class.limit(), class.describe());
         let text = format!("node {node} keeps only its last {limit} events of {subject}");
-        gaps.push(EventGap::new("evicted", node, record.event.at_ms, text));
+        gaps.push(EventGap::new(GapReason::Evicted, node, record.event.at_ms, text));
     }
     let first = report.records.first().filter(|_| report.is_legacy).filter(is_new);
     gaps.extend(first.map(|first| lost(first, "its version does not store events")));
@@ -115,7 +131,9 @@ fn of_node(
             // A node that was isolated has saved events after the start of its outage.
             let to_ms = if from_ms <= crash.from_ms { crash.from_ms } else { record.event.at_ms };
             let text = format!("node {node} may not have saved its last events before a crash");
-            gaps.push(EventGap::new("unsaved", node, to_ms, text).starting_at(Some(from_ms)));
+            gaps.push(
+                EventGap::new(GapReason::Unsaved, node, to_ms, text).starting_at(Some(from_ms)),
+            );
         }
     }
     gaps
@@ -145,7 +163,8 @@ fn unobserved(reports: &Reports, position: &EventPosition) -> Vec<EventGap> {
             from_ms = from_ms.max(*from);
         }
         let text = "no reachable node observed the cluster".to_owned();
-        (from_ms? < at_ms).then(|| EventGap::new("unobserved", 0, at_ms, text).starting_at(from_ms))
+        (from_ms? < at_ms)
+            .then(|| EventGap::new(GapReason::Unobserved, 0, at_ms, text).starting_at(from_ms))
     };
     let ends = nodes.iter().flatten().map(|(_, end)| end.event.at_ms);
     let gaps: BTreeMap<i64, EventGap> = ends.filter_map(|at| Some((at, gap_until(at)?))).collect();
@@ -165,7 +184,7 @@ fn removed(reports: &Reports, records: &[&Record], position: &EventPosition) -> 
     mentions.retain(|_, records| !records.iter().any(|it| position.has_passed(it)));
     let gap = |(node, records): (u64, Vec<&Record>)| {
         let text = format!("the events of node {node} were removed with it");
-        Some(EventGap::new("removed", node, records.first()?.event.at_ms, text))
+        Some(EventGap::new(GapReason::Removed, node, records.first()?.event.at_ms, text))
     };
     mentions.into_iter().filter_map(gap).collect()
 }

@@ -20,7 +20,7 @@ mod tests;
 mod timeline;
 
 pub(super) use file::HistoryFile;
-pub use gaps::EventGap;
+pub use gaps::{EventGap, GapReason};
 pub(super) use log::{EVENTS_MAX, EventLog, Observation};
 pub use record::EventPosition;
 pub(super) use record::{Fact, Report, Selection};

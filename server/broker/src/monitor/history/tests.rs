@@ -58,8 +58,11 @@ impl Nodes {
 /// Omits the gap that precedes every crash, which has its own test.
 fn summarize(timeline: &Timeline) -> String {
     let events = timeline.events.iter().map(|it| format!("{} {}", it.at_ms, it.kind));
-    let gap = |it: &EventGap| format!("{}..{} {}", it.from_ms.unwrap_or(0), it.at_ms, it.reason);
-    let gaps = timeline.gaps.iter().filter(|it| it.reason != "unsaved");
+    let gap = |it: &EventGap| {
+        let reason = serde_json::to_value(it.reason).unwrap();
+        format!("{}..{} {}", it.from_ms.unwrap_or(0), it.at_ms, reason.as_str().unwrap())
+    };
+    let gaps = timeline.gaps.iter().filter(|it| it.reason != GapReason::Unsaved);
     let all: Vec<String> = events.chain(gaps.map(gap)).collect();
     all.join(", ").replace("broker-", "")
 }
@@ -111,7 +114,7 @@ fn the_time_from_the_last_saved_event_to_a_crash_is_a_gap() {
     let position = EventPosition::since(1);
     let gaps = merge(&nodes.reports(&position), position, 99, 0).gaps;
     let gaps: Vec<_> = gaps.iter().map(|it| (it.reason, it.node, it.from_ms, it.at_ms)).collect();
-    assert_eq!(gaps, [("unsaved", 3, Some(5), 10)]);
+    assert_eq!(gaps, [(GapReason::Unsaved, 3, Some(5), 10)]);
 }
 
 #[test]
@@ -188,8 +191,8 @@ fn damage_at_any_byte_is_a_gap_that_covers_the_lost_events() {
         nodes.run("50 1 restarts");
         let position = EventPosition::since(0);
         let Timeline { events, mut gaps, .. } = merge(&nodes.reports(&position), position, 99, 0);
-        gaps.retain(|gap| gap.reason != "unsaved");
-        assert_eq!((gaps.len(), gaps[0].reason), (1, "lost"), "{index}");
+        gaps.retain(|gap| gap.reason != GapReason::Unsaved);
+        assert_eq!((gaps.len(), gaps[0].reason), (1, GapReason::Lost), "{index}");
         for at_ms in [10, 20, 30] {
             let is_in_gap = gaps[0].from_ms < Some(at_ms) && at_ms < gaps[0].at_ms;
             assert_ne!(events.iter().any(|it| it.at_ms == at_ms), is_in_gap, "{index}");

@@ -1,5 +1,6 @@
 //! Merges the reports of the nodes into one list. The result does not depend on the merging node.
 
+use super::gaps::GapReason;
 use super::gaps::{self, EventGap};
 use super::outages;
 use super::record::{EventPosition, Fact, Record, Reports};
@@ -41,7 +42,7 @@ pub(crate) fn merge(
     if let Some(omitted) = events.drain(..events.len().saturating_sub(limit)).next_back() {
         gaps.retain(|gap| gap.at_ms >= omitted.at_ms || gap.is_temporary());
         let text = format!("earlier events exceed the limit of {limit} per response");
-        gaps.push(EventGap::new("truncated", 0, omitted.at_ms, text));
+        gaps.push(EventGap::new(GapReason::Truncated, 0, omitted.at_ms, text));
     }
     gaps.sort_by_key(|gap| gap.at_ms);
     position.last.extend(reports.keys().filter_map(|node| Some((*node, report_of(*node)?.head?))));

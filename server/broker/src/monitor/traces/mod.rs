@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 use raft::{FollowerObserver, GroupId, NodeId, StoredBy};
 use reqwest::{Client, header};
 use server_core::config::LiveConfig;
-use server_core::security::tls::client_for;
+use server_core::error::with_causes;
+use server_core::security::tls::{NoRootCertificates, client_for};
 use server_core::stages::{StageInterval, Stages, Trace};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -202,7 +203,7 @@ impl Traces {
                 Ok(client) => {
                     post(&http.insert((address.to_owned(), client)).1, address, body).await
                 }
-                Err(reason) => Err(reason),
+                Err(error) => Err(ExportError::NoRoots(error)),
             };
             match result {
                 Ok(()) => self.sent.fetch_add(count, Ordering::Relaxed),
@@ -246,19 +247,19 @@ async fn next_batch(
     (!batch.is_empty()).then_some(batch)
 }
 
-async fn post(http: &Client, address: &str, body: Vec<u8>) -> Result<(), String> {
+#[derive(Debug, thiserror::Error)]
+enum ExportError {
+    #[error(transparent)]
+    NoRoots(NoRootCertificates),
+    #[error("{:.200}", with_causes(.0))]
+    Request(reqwest::Error),
+}
+
+async fn post(http: &Client, address: &str, body: Vec<u8>) -> Result<(), ExportError> {
     let url = format!("{}/v1/traces", address.trim_end_matches('/'));
     let request = http.post(url).header(header::CONTENT_TYPE, "application/json").body(body);
     let response = request.send().await.and_then(reqwest::Response::error_for_status);
-    response.map(drop).map_err(|error| {
-        let error = error.without_url();
-        let causes =
-            std::iter::successors(std::error::Error::source(&error), |error| error.source());
-        let mut message =
-            causes.fold(error.to_string(), |message, cause| format!("{message}: {cause}"));
-        message.truncate(message.floor_char_boundary(200));
-        message
-    })
+    response.map(drop).map_err(|error| ExportError::Request(error.without_url()))
 }
 
 fn now_ns() -> u64 {

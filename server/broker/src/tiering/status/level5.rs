@@ -3,6 +3,7 @@
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use crate::tiering::{PartitionTierStatus, TierStatus, Tiering, UnreadableOffsets};
 use serde::{Deserialize, Serialize};
+use server_core::tier::LocationProblem;
 use tokio::time::Instant;
 
 /// Requests the fields of the status that feature level 5 has.
@@ -11,7 +12,7 @@ pub(crate) struct GetLevel5TierStatus;
 
 /// The fields of [`TierStatus`] up to its partitions.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Level5TierStatus(u64, Option<String>, [u64; 3], Vec<Level5Partition>);
+pub(crate) struct Level5TierStatus(u64, Option<LocationProblem>, [u64; 3], Vec<Level5Partition>);
 
 /// The fields of [`PartitionTierStatus`] up to its unreadable offsets.
 #[derive(Debug, Clone, Serialize, Deserialize)]

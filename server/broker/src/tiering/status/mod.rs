@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use server_core::metadata::{Image, METADATA_GROUP};
 use server_core::partition::Partition;
 use server_core::tasks::boxed;
-use server_core::tier::{Object, STALE_GENERATION};
+use server_core::tier::{LocationProblem, Object};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -37,7 +37,8 @@ pub struct TierStatus {
     /// The id of the broker.
     pub node: u64,
     /// Why the broker cannot use the location.
-    pub error: Option<String>,
+    #[schema(value_type = Option<String>)]
+    pub error: Option<LocationProblem>,
     /// The bytes that it has uploaded since it started.
     pub uploaded_bytes: u64,
     /// The bytes that it has downloaded since it started.
@@ -62,7 +63,7 @@ pub struct TierStatus {
 impl TierStatus {
     /// Returns whether `error` stops all use of the location, and so explains the other failures.
     pub fn is_unusable(&self) -> bool {
-        self.error.as_ref().is_some_and(|error| !error.starts_with(STALE_GENERATION))
+        matches!(self.error, Some(LocationProblem::Unusable(_)))
     }
 }
 
@@ -167,7 +168,7 @@ impl Tiering {
         let error = {
             let location = self.location.lock();
             let stale = location.ownership.write_failure().filter(|_| has_tiered_topic(&image));
-            location.error.clone().or(stale)
+            location.error.clone().map(LocationProblem::Unusable).or(stale)
         };
         let deletions = self.deletions.lock();
         let (of_partitions, of_topics) = (&deletions.of_partitions, &deletions.of_topics);

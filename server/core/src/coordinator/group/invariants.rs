@@ -3,7 +3,7 @@
 use super::Group;
 use crate::coordinator::apply_limits::MEMBERS_MAX;
 use crate::coordinator::name::MemberId;
-use crate::invariants::{CheckResult, ensure, is_small};
+use crate::invariants::{CheckResult, Violation, ensure, is_small};
 use std::collections::BTreeSet;
 
 impl Group {
@@ -49,7 +49,10 @@ impl Group {
     }
 
     pub(super) fn check_member(&self, id: &MemberId) -> CheckResult {
-        let member = self.members.get(id).ok_or_else(|| format!("member {id} is missing"))?;
+        let member = self
+            .members
+            .get(id)
+            .ok_or_else(|| Violation::new(format!("member {id} is missing")))?;
         ensure!(member.spec.id == *id, "member {} is stored under the id {id}", member.spec.id);
         let epoch = member.epoch;
         ensure!(epoch <= self.generation, "member {id} is in the future generation {epoch}");

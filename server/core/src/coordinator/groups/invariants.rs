@@ -3,7 +3,7 @@
 use super::{Entry, Groups};
 use crate::coordinator::apply_limits::Capacity;
 use crate::coordinator::name::GroupName;
-use crate::invariants::{CheckResult, ensure, is_small};
+use crate::invariants::{CheckResult, Violation, ensure, is_small};
 
 impl Groups {
     /// Returns the first violated invariant, if there is one.
@@ -56,7 +56,7 @@ impl Groups {
 
 impl Entry {
     fn check_invariants(&self, name: &GroupName) -> CheckResult {
-        let in_group = |violation| format!("group {name}: {violation}");
+        let in_group = |violation: Violation| violation.within(format_args!("group {name}"));
         self.group.check_invariants().map_err(in_group)?;
         self.offsets.check_invariants().map_err(in_group)?;
         self.check_one_protocol(name)?;

@@ -3,7 +3,7 @@
 use super::apply_limits::{BATCH_BYTES, BATCHES_BYTES_MAX, REQUEST_KEYS_MAX};
 use super::command::RequestKey;
 use crate::error::{Error, ErrorKind};
-use crate::invariants::{CheckResult, ensure};
+use crate::invariants::{CheckResult, Violation, ensure};
 use protocol::api::AppendedBatch;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -69,8 +69,10 @@ impl Receipts {
         self.check_totals()?;
         let mut bytes = 0;
         for (position, key) in self.order.iter().enumerate() {
-            let receipt =
-                self.by_key.get(key).ok_or_else(|| format!("key {key} has no receipt"))?;
+            let receipt = self
+                .by_key
+                .get(key)
+                .ok_or_else(|| Violation::new(format!("key {key} has no receipt")))?;
             ensure!(
                 receipt.batches.is_none() == (position < self.stripped),
                 "the receipt of key {key} keeps or loses its batches out of order"

@@ -17,14 +17,17 @@ impl Image {
     ///
     /// Returns a message for the user that names the feature and explains how to finish the
     /// upgrade.
-    pub fn require_level(&self, level: u32, feature: &str) -> Result<(), String> {
+    pub fn require_level(&self, level: u32, feature: &str) -> Result<(), Error> {
         if self.has_level(level) {
             return Ok(());
         }
-        Err(format!(
-            "{feature} requires feature level {level}, but the cluster is at level {}; upgrade all \
+        Err(Error::new(
+            ErrorKind::PolicyViolation,
+            format!(
+                "{feature} requires feature level {level}, but the cluster is at level {}; upgrade all \
              brokers, then run `ottla cluster finalize`",
-            self.software().level
+                self.software().level
+            ),
         ))
     }
 
@@ -32,10 +35,11 @@ impl Image {
         if self.has_level(LARGE_TOPICS_LEVEL) { PARTITIONS_MAX } else { SMALL_TOPIC_PARTITIONS_MAX }
     }
 
-    /// Checks that a topic may have this many partitions. The error is a message for the user.
-    pub fn check_partition_count(&self, partitions: u32) -> Result<(), String> {
+    /// Checks that a topic may have this many partitions.
+    pub fn check_partition_count(&self, partitions: u32) -> Result<(), Error> {
         if !(1..=PARTITIONS_MAX).contains(&partitions) {
-            return Err(format!("{partitions} partitions; 1 to {PARTITIONS_MAX} are allowed"));
+            let message = format!("{partitions} partitions; 1 to {PARTITIONS_MAX} are allowed");
+            return Err(Error::new(ErrorKind::InvalidSettings, message));
         }
         if partitions > SMALL_TOPIC_PARTITIONS_MAX {
             let feature = format!("a topic with more than {SMALL_TOPIC_PARTITIONS_MAX} partitions");

@@ -13,9 +13,9 @@ use crate::error::{Error, ErrorKind};
 use std::collections::BTreeMap;
 
 /// Checks that the cluster has a feature level, as `Image::require_level` does.
-pub trait RequireLevel: Fn(u32, &str) -> Result<(), String> {}
+pub trait RequireLevel: Fn(u32, &str) -> Result<(), Error> {}
 
-impl<F: Fn(u32, &str) -> Result<(), String>> RequireLevel for F {}
+impl<F: Fn(u32, &str) -> Result<(), Error>> RequireLevel for F {}
 
 /// Converts changes of a topic's settings, in which `None` resets a setting.
 pub fn canonical_changes(
@@ -99,7 +99,11 @@ mod tests {
     fn convert(level: u32, name: &str, value: Option<&str>) -> Result<Vec<Option<String>>, Error> {
         let changes = BTreeMap::from([(name.to_owned(), value.map(str::to_owned))]);
         let require_level = |required, feature: &str| {
-            if required <= level { Ok(()) } else { Err(feature.to_owned()) }
+            if required <= level {
+                Ok(())
+            } else {
+                Err(Error::new(ErrorKind::PolicyViolation, feature))
+            }
         };
         let converted = canonical_changes(&changes, require_level)?;
         assert_eq!(canonical_changes(&converted, require_level).as_ref(), Ok(&converted));

@@ -18,7 +18,7 @@ pub use queries::{Deleted, VersionSelector};
 
 use super::content::{Identity, StoredSchema};
 use super::policy::{Config, Mode};
-use super::record::{Record, context_use, id_in};
+use super::record::{Record, UnknownRecord, context_use, id_in};
 use crate::invariants::{enforce, is_small};
 use rpds::{RedBlackTreeMapSync as Map, RedBlackTreeSetSync as Set};
 use std::sync::Arc;
@@ -71,7 +71,11 @@ impl Version {
 impl Catalog {
     /// Applies a record of the topic. One that is not understood is counted, and the reason is
     /// returned.
-    pub fn replay(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<(), String> {
+    pub fn replay(
+        &mut self,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+    ) -> Result<(), UnknownRecord> {
         match Record::parse(key.unwrap_or_default(), value) {
             Ok(Some(record)) => self.apply(record),
             Ok(None) => {}

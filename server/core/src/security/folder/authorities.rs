@@ -102,7 +102,7 @@ impl ClusterFolder {
         let reason = match RevocationList::all_in(text.as_bytes(), authorities) {
             Ok(lists) if !lists.is_empty() => return Ok(lists),
             Ok(_) => "no revocation list".to_owned(),
-            Err(reason) => reason,
+            Err(error) => error.to_string(),
         };
         Err(io::Error::other(format!("{}: {reason}; restore the file from a node", path.display())))
     }

@@ -28,11 +28,29 @@ pub enum CertificateState {
     Expired,
 }
 
+/// The kind of a certificate's holder.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum HolderKind {
+    Ca,
+    Node,
+    User,
+}
+
+impl std::fmt::Display for HolderKind {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.pad(match self {
+            Self::Ca => "ca",
+            Self::Node => "node",
+            Self::User => "user",
+        })
+    }
+}
+
 /// A certificate that a security directory knows.
 #[derive(Debug, Clone, Serialize)]
 pub struct CertificateRecord {
-    /// `ca`, `node` or `user`.
-    pub kind: &'static str,
+    pub kind: HolderKind,
     /// The CA's subject, the node's id or the user's name.
     pub name: String,
     /// The serial number in hexadecimal.
@@ -49,10 +67,10 @@ impl CertificateRecord {
     fn new(certificate: &Certificate, trusted: &[Certificate], lists: &[RevocationList]) -> Self {
         let is_trusted_ca = trusted.contains(certificate);
         let (kind, name) = match &certificate.info.holder {
-            Holder::Node(_, node) => ("node", node.to_string()),
-            Holder::User(_, user) => ("user", user.to_string()),
-            Holder::Other(_) if is_trusted_ca => ("ca", certificate.info.subject.clone()),
-            Holder::Other(name) => ("user", name.clone()),
+            Holder::Node(_, node) => (HolderKind::Node, node.to_string()),
+            Holder::User(_, user) => (HolderKind::User, user.to_string()),
+            Holder::Other(_) if is_trusted_ca => (HolderKind::Ca, certificate.info.subject.clone()),
+            Holder::Other(name) => (HolderKind::User, name.clone()),
         };
         let ca = trusted.iter().find(|ca| certificate.is_signed_by(ca)).map(|it| it.key_id.clone());
         let expires = certificate.info.expires;

@@ -10,6 +10,7 @@
 
 use super::authorities::OwnAuthority;
 use super::files::{self, read_certificate, read_certificates};
+use super::issued::HolderKind;
 use super::issued::{CertificateRecord, CertificateState};
 use super::{AUTHORITY, CERTIFICATE, ClusterFolder, REVOKED};
 use crate::security::certificate::CertificateAuthority;
@@ -91,7 +92,7 @@ impl ClusterFolder {
     /// Returns the holders, such as `user alice`, that have a valid certificate only from `ca`.
     pub fn dependents_of(&self, ca: &str) -> io::Result<Vec<String>> {
         let mut valid = self.certificates()?;
-        valid.retain(|it| it.kind != "ca" && it.state == CertificateState::Valid);
+        valid.retain(|it| it.kind != HolderKind::Ca && it.state == CertificateState::Valid);
         let (from_ca, others) = valid.into_iter().partition(|it| it.ca.as_deref() == Some(ca));
         let holders = |records: Vec<CertificateRecord>| -> BTreeSet<String> {
             records.into_iter().map(|it| format!("{} {}", it.kind, it.name)).collect()

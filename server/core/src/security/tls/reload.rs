@@ -9,7 +9,8 @@
 
 use super::status::TlsReport;
 use super::{
-    CurrentTlsConfig, Tls, TlsFileContents, invalid_files, provider, read_file, read_files,
+    CurrentTlsConfig, IdentityError, Tls, TlsFileContents, invalid_files, provider, read_file,
+    read_files,
 };
 use crate::security::folder::{AUTHORITY, CERTIFICATE, REVOKED};
 use crate::security::trust::{TrustStore, explain};
@@ -25,7 +26,29 @@ pub struct PendingFiles {
     /// The fallback with the trusted CAs on disk, unless they are invalid.
     with_new_cas: Option<Arc<CurrentTlsConfig>>,
     /// The configuration from all files on disk, or why they are invalid.
-    candidate: Result<Arc<CurrentTlsConfig>, String>,
+    candidate: Result<Arc<CurrentTlsConfig>, Arc<io::Error>>,
+}
+
+/// The reason why changed files are not taken into use.
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error(transparent)]
+    Invalid(Arc<io::Error>),
+    /// The description of what this node would hold against its own certificate.
+    #[error("{0}")]
+    RejectsItself(String),
+    #[error(
+        "{AUTHORITY} would reject the certificate of node {node} ({}); keep the old CA in it \
+         until every node has a new certificate",
+        explain(.cause)
+    )]
+    RejectsPeer { node: u64, cause: rustls::Error },
+    #[error(
+        "node {node} would reject {CERTIFICATE} ({}); every node needs a new CA in its \
+         {AUTHORITY} first",
+        explain(.cause)
+    )]
+    RejectedByPeer { node: u64, cause: rustls::Error },
 }
 
 impl Tls {
@@ -50,11 +73,7 @@ impl Tls {
             let [_, certificate, key, lists, public, public_key] = fallback.files.clone();
             self.configure([ca, certificate, key, lists, public, public_key], &fallback).ok()
         });
-        PendingFiles {
-            fallback,
-            with_new_cas,
-            candidate: candidate.map_err(|error| error.to_string()),
-        }
+        PendingFiles { fallback, with_new_cas, candidate: candidate.map_err(Arc::new) }
     }
 
     /// Takes as much of `pending` into use as is safe with these peers. Returns whether anything
@@ -65,7 +84,7 @@ impl Tls {
             Err(reason) => {
                 let partial = pending.with_new_cas.clone();
                 let partial = partial.filter(|config| pending.rejection(config, peers).is_none());
-                (partial.unwrap_or(pending.fallback), Some(reason))
+                (partial.unwrap_or(pending.fallback), Some(reason.to_string()))
             }
         };
         let has_changed = !Arc::ptr_eq(&next, &self.current());
@@ -88,7 +107,7 @@ impl Tls {
             match CurrentTlsConfig::of(files, self.node, self.required, &previous.trust.lists) {
                 Ok((cluster, config)) if cluster == self.cluster => return Ok(Arc::new(config)),
                 Ok((cluster, _)) => {
-                    format!("the certificate is for cluster {cluster}, not {}", self.cluster)
+                    IdentityError::OtherCluster { found: cluster, expected: self.cluster }
                 }
                 Err(reason) => reason,
             };
@@ -107,12 +126,13 @@ impl PendingFiles {
 
     /// Returns what would be wrong if the node started with these files.
     pub fn restart_problems(&self, peers: &[TlsReport]) -> Vec<String> {
-        self.check(peers).map_or_else(|reason| vec![reason], |candidate| candidate.problems())
+        self.check(peers)
+            .map_or_else(|reason| vec![reason.to_string()], |candidate| candidate.problems())
     }
 
     /// Returns the candidate, unless it breaks something that works with the fallback.
-    fn check(&self, peers: &[TlsReport]) -> Result<Arc<CurrentTlsConfig>, String> {
-        let candidate = self.candidate.clone()?;
+    fn check(&self, peers: &[TlsReport]) -> Result<Arc<CurrentTlsConfig>, Refusal> {
+        let candidate = self.candidate.clone().map_err(Refusal::Invalid)?;
         // A node whose certificate is already rejected has nothing to lose.
         if !self.affects_peers() || self.fallback.own_rejection().is_some() {
             return Ok(candidate);
@@ -121,12 +141,15 @@ impl PendingFiles {
     }
 
     /// Returns why this node or a peer would reject a certificate under `config`.
-    fn rejection(&self, config: &CurrentTlsConfig, peers: &[TlsReport]) -> Option<String> {
-        config.own_rejection().or_else(|| peers.iter().find_map(|peer| self.conflict(config, peer)))
+    fn rejection(&self, config: &CurrentTlsConfig, peers: &[TlsReport]) -> Option<Refusal> {
+        config
+            .own_rejection()
+            .map(Refusal::RejectsItself)
+            .or_else(|| peers.iter().find_map(|peer| self.conflict(config, peer)))
     }
 
     /// Returns why `candidate` would disconnect this node from a peer.
-    fn conflict(&self, candidate: &CurrentTlsConfig, peer: &TlsReport) -> Option<String> {
+    fn conflict(&self, candidate: &CurrentTlsConfig, peer: &TlsReport) -> Option<Refusal> {
         let parse = |ders: &[Vec<u8>]| -> Option<Vec<Certificate>> {
             ders.iter().map(|der| Certificate::from_der(der).ok()).collect()
         };
@@ -136,18 +159,10 @@ impl PendingFiles {
         // A peer that is revoked or cut off anyway must not be able to hold back a change.
         self.fallback.trust.check_node(&chain).ok()?;
         trust.check_node(&self.fallback.chain).ok()?;
-        if let Err(error) = candidate.trust.check_node(&chain) {
-            return Some(format!(
-                "{AUTHORITY} would reject the certificate of node {node} ({}); keep the old CA in \
-                 it until every node has a new certificate",
-                explain(&error)
-            ));
+        if let Err(cause) = candidate.trust.check_node(&chain) {
+            return Some(Refusal::RejectsPeer { node, cause });
         }
-        let error = trust.check_node(&candidate.chain).err()?;
-        Some(format!(
-            "node {node} would reject {CERTIFICATE} ({}); every node needs a new CA in its \
-             {AUTHORITY} first",
-            explain(&error)
-        ))
+        let cause = trust.check_node(&candidate.chain).err()?;
+        Some(Refusal::RejectedByPeer { node, cause })
     }
 }

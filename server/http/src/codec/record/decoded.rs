@@ -29,14 +29,30 @@ pub struct DecodedForm<'a> {
     _format: Option<IgnoredAny>,
 }
 
+/// The reason why the `key` or `value` that `field` names cannot be encoded.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the fields")]
+pub enum InvalidForm {
+    /// The form is not the expected JSON.
+    #[error("has no {field}, and its {field}_schema cannot be encoded: {cause}")]
+    Malformed { field: String, cause: serde_json::Error },
+    /// The form selects its schema twice.
+    #[error("has a {field}_schema with both an id and a subject or version")]
+    TwoSchemas { field: String },
+    /// The record has plain data beside the form.
+    #[error(
+        "to encode the {field}, move it to {field}_schema.decoded; otherwise remove {field}_schema"
+    )]
+    Ambiguous { field: String },
+}
+
 impl<'a> DecodedForm<'a> {
     /// Parses the decoded form of `field`, which is `key` or `value`.
-    pub fn parse(field: &str, json: &'a RawValue) -> Result<Self, String> {
-        let form: Self = strict_json::from_slice(json.get().as_bytes()).map_err(|error| {
-            format!("has no {field}, and its {field}_schema cannot be encoded: {error}")
-        })?;
+    pub fn parse(field: &str, json: &'a RawValue) -> Result<Self, InvalidForm> {
+        let form: Self = strict_json::from_slice(json.get().as_bytes())
+            .map_err(|cause| InvalidForm::Malformed { field: field.to_owned(), cause })?;
         if form.id.is_some() && (form.subject.is_some() || form.version.is_some()) {
-            return Err(format!("has a {field}_schema with both an id and a subject or version"));
+            return Err(InvalidForm::TwoSchemas { field: field.to_owned() });
         }
         Ok(form)
     }
@@ -60,13 +76,11 @@ pub fn check_unambiguous(
     field: &str,
     bytes: Option<&[u8]>,
     form: Option<&RawValue>,
-) -> Result<(), String> {
+) -> Result<(), InvalidForm> {
     let Some((_, form)) = bytes.zip(form) else { return Ok(()) };
     let fields: BTreeMap<String, &RawValue> = serde_json::from_str(form.get()).unwrap_or_default();
     if fields.contains_key("decoded") || fields.contains_key("error") {
         return Ok(());
     }
-    Err(format!(
-        "to encode the {field}, move it to {field}_schema.decoded; otherwise remove {field}_schema"
-    ))
+    Err(InvalidForm::Ambiguous { field: field.to_owned() })
 }

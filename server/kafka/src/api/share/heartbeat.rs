@@ -36,7 +36,7 @@ pub(crate) async fn heartbeat(client: &Client, _: i16, request: Request) -> Resp
 
 async fn try_heartbeat(client: &Client, request: &Request) -> Result<Response, ShareError> {
     let name = authorize(client, &request.group_id, Operation::Read)?;
-    let id = validate(request).map_err(|message| (ErrorCode::INVALID_REQUEST, message))?;
+    let id = validate(request).map_err(|error| (ErrorCode::INVALID_REQUEST, error.to_string()))?;
     if request.member_epoch == LEAVE_EPOCH {
         on_coordinator(client, &name, |groups, _| groups.leave(&name, &id)).await?;
         return Ok(Response { member_epoch: LEAVE_EPOCH, ..Response::default() });
@@ -71,19 +71,33 @@ async fn try_heartbeat(client: &Client, request: &Request) -> Result<Response, S
     result.await?.map_err(heartbeat_error)
 }
 
+#[derive(Debug, thiserror::Error)]
+enum InvalidHeartbeat {
+    #[error("the member epoch must be at least {LEAVE_EPOCH}")]
+    Epoch,
+    #[error("a joining member must subscribe to a topic")]
+    NoTopics,
+    #[error("the subscription has {0} topics; the limit is {QUEUE_TOPICS_MAX}")]
+    TooManyTopics(usize),
+    #[error("the rack id exceeds the limit of {NAME_BYTES_MAX} bytes")]
+    LongRack,
+    #[error(transparent)]
+    MemberId(Error),
+}
+
 /// Validates a heartbeat and returns its member id.
-fn validate(request: &Request) -> Result<MemberId, String> {
+fn validate(request: &Request) -> Result<MemberId, InvalidHeartbeat> {
     let topics = request.subscribed_topic_names.as_ref().map_or(0, Vec::len);
     if request.member_epoch < LEAVE_EPOCH {
-        Err(format!("the member epoch must be at least {LEAVE_EPOCH}"))
+        Err(InvalidHeartbeat::Epoch)
     } else if request.member_epoch == JOIN_EPOCH && topics == 0 {
-        Err("a joining member must subscribe to a topic".to_owned())
+        Err(InvalidHeartbeat::NoTopics)
     } else if topics > QUEUE_TOPICS_MAX {
-        Err(format!("the subscription has {topics} topics; the limit is {QUEUE_TOPICS_MAX}"))
+        Err(InvalidHeartbeat::TooManyTopics(topics))
     } else if request.rack_id.as_ref().is_some_and(|rack| rack.len() > NAME_BYTES_MAX) {
-        Err(format!("the rack id exceeds the limit of {NAME_BYTES_MAX} bytes"))
+        Err(InvalidHeartbeat::LongRack)
     } else {
-        MemberId::new(&request.member_id).map_err(|error| error.message)
+        MemberId::new(&request.member_id).map_err(InvalidHeartbeat::MemberId)
     }
 }
 

@@ -144,9 +144,9 @@ mod tests {
 
     const HEADER: JournalHeader = JournalHeader { lap: 7, salt: 99 };
 
-    fn read_records(journal: &[u8], header: JournalHeader) -> Result<Vec<Record>, String> {
+    fn read_records(journal: &[u8], header: JournalHeader) -> std::io::Result<Vec<Record>> {
         let lap = Lap::read(&mut journal.to_vec(), header, &|_, _, _| ());
-        lap.loss.map_or(Ok(lap.records), Err)
+        lap.loss.map_or(Ok(lap.records), |loss| Err(std::io::Error::other(loss)))
     }
 
     fn entry(group: u64, len: u64) -> JournalSegmentEntry {
@@ -209,7 +209,7 @@ mod tests {
         let skipped = journal(&[record(0, 0, &[1]), torn.clone(), record(2, 1, &[3])]);
         assert_eq!(read_records(&skipped, HEADER).unwrap().len(), 2);
         let lost = journal(&[record(0, 0, &[1]), torn, record(2, 2, &[3])]);
-        assert!(read_records(&lost, HEADER).unwrap_err().contains("record 1"));
+        assert!(read_records(&lost, HEADER).unwrap_err().to_string().contains("record 1"));
         let lap = Lap::read(&mut lost.clone(), HEADER, &|_, _, data| data.fill(7));
         assert_eq!((lap.records.len(), lap.loss), (3, None), "the segment has the data");
     }
@@ -232,7 +232,7 @@ mod tests {
     fn the_header_of_the_previous_lap_does_not_hide_records() {
         let previous = JournalHeader { lap: HEADER.lap - 1, salt: 1 };
         let journal = [previous.encode(), vec![0; 4096], record(0, 0, &[1])].concat();
-        assert!(read_records(&journal, previous).unwrap_err().contains("header"));
+        assert!(read_records(&journal, previous).unwrap_err().to_string().contains("header"));
     }
 
     proptest! {
