@@ -36,7 +36,7 @@ use super::replicas::{
     TrimLog,
 };
 use super::routing::{
-    Call, GetLeaders, GetPermit, NotServed, Peers, Permit, RELAY_KIND, Router, Serve, Target,
+    Call, GetLeaders, GetPermit, Lateness, NotServed, Peers, Permit, RELAY_KIND, Serve, Target,
     decode_request, encode_not_served, encode_reply, undecodable, with_stages,
 };
 use super::schemas::ChangeSchemas;
@@ -105,184 +105,192 @@ impl PeerService {
         let name = components.router.name_of(group);
         let target = Target { group, name, candidates: Vec::new() };
         let router = &*components.router;
-        let raw = RawPeerCall { from, target, body, router, monitor: &components.monitor };
-        match kind {
+        let raw = RawPeerCall { from, target, body, monitor: &components.monitor };
+        // Admission lasts until the call has been served.
+        let _admitted;
+        let prepared = match kind {
             AppendBatch::KIND => {
                 let (call, terms) = raw.decode::<AppendBatch>()?;
-                let _permit = replicas.admission().produce(call.batch.bytes().len())?;
-                raw.run(replicas, replicas.validate_append(&raw.target, call).await?, terms).await
+                _admitted = replicas.admission().produce(call.batch.bytes().len())?;
+                Ok(raw.prepare_decoded(
+                    replicas,
+                    replicas.validate_append(&raw.target, call).await?,
+                    terms,
+                ))
             }
             AppendKeyed::KIND => {
                 let (mut call, terms) = raw.decode::<AppendKeyed>()?;
-                let _permit = replicas.admission().produce(call.append.batch.bytes().len())?;
+                _admitted = replicas.admission().produce(call.append.batch.bytes().len())?;
                 call.append = replicas.validate_append(&raw.target, call.append).await?;
-                raw.run(replicas, call, terms).await
+                Ok(raw.prepare_decoded(replicas, call, terms))
             }
-            ClaimKey::KIND => raw.serve::<ClaimKey>(replicas).await,
-            FindKey::KIND => raw.serve::<FindKey>(replicas).await,
+            ClaimKey::KIND => raw.prepare::<ClaimKey>(replicas),
+            FindKey::KIND => raw.prepare::<FindKey>(replicas),
             AppendLetter::KIND => {
                 let (AppendLetter(call), terms) = raw.decode::<AppendLetter>()?;
-                let _permit = replicas.admission().produce(call.batch.bytes().len())?;
+                _admitted = replicas.admission().produce(call.batch.bytes().len())?;
                 let call = AppendLetter(replicas.validate_append(&raw.target, call).await?);
-                raw.run(replicas, call, terms).await
+                Ok(raw.prepare_decoded(replicas, call, terms))
             }
             CopyBatches::KIND => {
                 let (call, terms) = raw.decode::<CopyBatches>()?;
-                let _permit = replicas.admission().produce(call.bytes())?;
-                raw.run(replicas, call, terms).await
+                _admitted = replicas.admission().produce(call.bytes())?;
+                Ok(raw.prepare_decoded(replicas, call, terms))
             }
             CopyTransactions::KIND => {
                 let (call, terms) = raw.decode::<CopyTransactions>()?;
-                let _permit = replicas.admission().produce(call.0.bytes())?;
-                raw.run(replicas, call, terms).await
+                _admitted = replicas.admission().produce(call.0.bytes())?;
+                Ok(raw.prepare_decoded(replicas, call, terms))
             }
-            EndCopied::KIND => raw.serve::<EndCopied>(replicas).await,
-            GetTransactionHistory::KIND => raw.serve::<GetTransactionHistory>(replicas).await,
-            GetHeldBack::KIND => raw.serve::<GetHeldBack>(replicas).await,
+            EndCopied::KIND => raw.prepare::<EndCopied>(replicas),
+            GetTransactionHistory::KIND => raw.prepare::<GetTransactionHistory>(replicas),
+            GetHeldBack::KIND => raw.prepare::<GetHeldBack>(replicas),
             ReadWithMarkers::KIND => {
-                let _permit = replicas.admission().fetch()?;
-                raw.serve::<ReadWithMarkers>(replicas).await
+                _admitted = replicas.admission().fetch()?;
+                raw.prepare::<ReadWithMarkers>(replicas)
             }
             FetchBatches::KIND => {
-                let _permit = replicas.admission().fetch()?;
-                raw.serve::<FetchBatches>(replicas).await
+                _admitted = replicas.admission().fetch()?;
+                raw.prepare::<FetchBatches>(replicas)
             }
             ReadBatches::KIND => {
-                let _permit = replicas.admission().fetch()?;
-                raw.serve::<ReadBatches>(replicas).await
+                _admitted = replicas.admission().fetch()?;
+                raw.prepare::<ReadBatches>(replicas)
             }
             ReadReplica::KIND => {
-                let _permit = replicas.admission().fetch()?;
-                raw.serve::<ReadReplica>(replicas).await
+                _admitted = replicas.admission().fetch()?;
+                raw.prepare::<ReadReplica>(replicas)
             }
-            ConfirmFollower::KIND => raw.serve::<ConfirmFollower>(replicas).await,
-            GetStableEnds::KIND => raw.serve::<GetStableEnds>(replicas).await,
-            CountRecords::KIND => raw.serve::<CountRecords>(replicas).await,
-            SkipRecords::KIND => raw.serve::<SkipRecords>(replicas).await,
-            RELAY_KIND => Box::pin(components.router.serve_relay(from, group, raw.body)).await,
-            GetTail::KIND => raw.serve::<GetTail>(replicas).await,
-            TrimLog::KIND => raw.serve::<TrimLog>(replicas).await,
+            ConfirmFollower::KIND => raw.prepare::<ConfirmFollower>(replicas),
+            GetStableEnds::KIND => raw.prepare::<GetStableEnds>(replicas),
+            CountRecords::KIND => raw.prepare::<CountRecords>(replicas),
+            SkipRecords::KIND => raw.prepare::<SkipRecords>(replicas),
+            RELAY_KIND => {
+                return Box::pin(components.router.serve_relay(from, group, raw.body.clone())).await;
+            }
+            GetTail::KIND => raw.prepare::<GetTail>(replicas),
+            TrimLog::KIND => raw.prepare::<TrimLog>(replicas),
             ReportDiskUsage::KIND => {
                 replicas.record_disk_report(from, raw.decode()?.0);
-                Ok(encode_reply(()))
+                return Ok(encode_reply(()));
             }
             DiskTopics::KIND => {
                 replicas.record_disk_topics(from, raw.decode()?.0);
-                Ok(encode_reply(()))
+                return Ok(encode_reply(()));
             }
             Register::KIND => {
                 let (call, terms) = raw.decode::<Register>()?;
                 check_self_registration(&call, from, disk)?;
-                raw.run(cluster, call, terms).await
+                Ok(raw.prepare_decoded(cluster, call, terms))
             }
-            GetLeaders::KIND => raw.serve::<GetLeaders>(router).await,
-            GetPermit::KIND => raw.serve::<GetPermit>(router).await,
-            Change::KIND => raw.serve::<Change>(cluster).await,
-            GetStatus::KIND => raw.serve::<GetStatus>(cluster).await,
-            GetBlockers::KIND => raw.serve::<GetBlockers>(cluster).await,
-            GetCertificates::KIND => raw.serve::<GetCertificates>(cluster).await,
-            CheckTlsFiles::KIND => raw.serve::<CheckTlsFiles>(cluster).await,
-            GetSharedSettings::KIND => raw.serve::<GetSharedSettings>(cluster).await,
-            GetCondition::KIND => raw.serve::<GetCondition>(cluster).await,
-            GetInSync::KIND => raw.serve::<GetInSync>(cluster).await,
-            GetReplicaEnds::KIND => raw.serve::<GetReplicaEnds>(cluster).await,
-            InspectReplicas::KIND => raw.serve::<InspectReplicas>(cluster).await,
-            RecreateCoordinators::KIND => raw.serve::<RecreateCoordinators>(cluster).await,
-            GetForks::KIND => raw.serve::<GetForks>(cluster).await,
-            Probe::KIND => raw.serve::<Probe>(cluster).await,
-            GetActivity::KIND => raw.serve::<GetActivity>(&*components.monitor).await,
-            GetLagHistory::KIND => raw.serve::<GetLagHistory>(&*components.monitor).await,
-            GetFirstReads::KIND => raw.serve::<GetFirstReads>(groups.read_starts()).await,
-            ShareReadStarts::KIND => raw.serve::<ShareReadStarts>(groups.read_starts()).await,
-            FindOldest::KIND => raw.serve::<FindOldest>(replicas).await,
-            GetLimits::KIND => raw.serve::<GetLimits>(&*components).await,
-            GetEventHistory::KIND => raw.serve::<GetEventHistory>(&*components.monitor).await,
-            GetSavedSamples::KIND => raw.serve::<GetSavedSamples>(&*components.monitor).await,
-            GetEvents::KIND => raw.serve::<GetEvents>(&*components.monitor).await,
-            AwaitReconciliation::KIND => raw.serve::<AwaitReconciliation>(cluster).await,
-            Join::KIND => raw.serve::<Join>(groups).await,
-            MemberHeartbeat::KIND => raw.serve::<MemberHeartbeat>(groups).await,
-            Subscribe::KIND => raw.serve::<Subscribe>(groups).await,
-            Leave::KIND => raw.serve::<Leave>(groups).await,
-            Commit::KIND => raw.serve::<Commit>(groups).await,
-            CommitReceived::KIND => raw.serve::<CommitReceived>(groups).await,
-            DeleteOffsets::KIND => raw.serve::<DeleteOffsets>(groups).await,
-            DeleteGroup::KIND => raw.serve::<DeleteGroup>(groups).await,
-            ListGroups::KIND => raw.serve::<ListGroups>(groups).await,
-            DescribeGroup::KIND => raw.serve::<DescribeGroup>(groups).await,
-            GetCommitted::KIND => raw.serve::<GetCommitted>(groups).await,
-            BeginPoll::KIND => raw.serve::<BeginPoll>(groups).await,
-            EndPoll::KIND => raw.serve::<EndPoll>(groups).await,
-            Seek::KIND => raw.serve::<Seek>(groups).await,
-            GetPositions::KIND => raw.serve::<GetPositions>(groups).await,
-            GetPartitionCommits::KIND => raw.serve::<GetPartitionCommits>(groups).await,
-            ExportOffsets::KIND => raw.serve::<ExportOffsets>(groups).await,
-            CommitForward::KIND => raw.serve::<CommitForward>(groups).await,
-            GetHistory::KIND => raw.serve::<GetHistory>(replicas).await,
+            GetLeaders::KIND => raw.prepare::<GetLeaders>(router),
+            GetPermit::KIND => raw.prepare::<GetPermit>(router),
+            Change::KIND => raw.prepare::<Change>(cluster),
+            GetStatus::KIND => raw.prepare::<GetStatus>(cluster),
+            GetBlockers::KIND => raw.prepare::<GetBlockers>(cluster),
+            GetCertificates::KIND => raw.prepare::<GetCertificates>(cluster),
+            CheckTlsFiles::KIND => raw.prepare::<CheckTlsFiles>(cluster),
+            GetSharedSettings::KIND => raw.prepare::<GetSharedSettings>(cluster),
+            GetCondition::KIND => raw.prepare::<GetCondition>(cluster),
+            GetInSync::KIND => raw.prepare::<GetInSync>(cluster),
+            GetReplicaEnds::KIND => raw.prepare::<GetReplicaEnds>(cluster),
+            InspectReplicas::KIND => raw.prepare::<InspectReplicas>(cluster),
+            RecreateCoordinators::KIND => raw.prepare::<RecreateCoordinators>(cluster),
+            GetForks::KIND => raw.prepare::<GetForks>(cluster),
+            Probe::KIND => raw.prepare::<Probe>(cluster),
+            GetActivity::KIND => raw.prepare::<GetActivity>(&*components.monitor),
+            GetLagHistory::KIND => raw.prepare::<GetLagHistory>(&*components.monitor),
+            GetFirstReads::KIND => raw.prepare::<GetFirstReads>(groups.read_starts()),
+            ShareReadStarts::KIND => raw.prepare::<ShareReadStarts>(groups.read_starts()),
+            FindOldest::KIND => raw.prepare::<FindOldest>(replicas),
+            GetLimits::KIND => raw.prepare::<GetLimits>(&*components),
+            GetEventHistory::KIND => raw.prepare::<GetEventHistory>(&*components.monitor),
+            GetSavedSamples::KIND => raw.prepare::<GetSavedSamples>(&*components.monitor),
+            GetEvents::KIND => raw.prepare::<GetEvents>(&*components.monitor),
+            AwaitReconciliation::KIND => raw.prepare::<AwaitReconciliation>(cluster),
+            Join::KIND => raw.prepare::<Join>(groups),
+            MemberHeartbeat::KIND => raw.prepare::<MemberHeartbeat>(groups),
+            Subscribe::KIND => raw.prepare::<Subscribe>(groups),
+            Leave::KIND => raw.prepare::<Leave>(groups),
+            Commit::KIND => raw.prepare::<Commit>(groups),
+            CommitReceived::KIND => raw.prepare::<CommitReceived>(groups),
+            DeleteOffsets::KIND => raw.prepare::<DeleteOffsets>(groups),
+            DeleteGroup::KIND => raw.prepare::<DeleteGroup>(groups),
+            ListGroups::KIND => raw.prepare::<ListGroups>(groups),
+            DescribeGroup::KIND => raw.prepare::<DescribeGroup>(groups),
+            GetCommitted::KIND => raw.prepare::<GetCommitted>(groups),
+            BeginPoll::KIND => raw.prepare::<BeginPoll>(groups),
+            EndPoll::KIND => raw.prepare::<EndPoll>(groups),
+            Seek::KIND => raw.prepare::<Seek>(groups),
+            GetPositions::KIND => raw.prepare::<GetPositions>(groups),
+            GetPartitionCommits::KIND => raw.prepare::<GetPartitionCommits>(groups),
+            ExportOffsets::KIND => raw.prepare::<ExportOffsets>(groups),
+            CommitForward::KIND => raw.prepare::<CommitForward>(groups),
+            GetHistory::KIND => raw.prepare::<GetHistory>(replicas),
             MirrorSessionHeartbeat::KIND => {
-                raw.serve::<MirrorSessionHeartbeat>(replicas.copies()).await
+                raw.prepare::<MirrorSessionHeartbeat>(replicas.copies())
             }
-            GetMirrors::KIND => raw.serve::<GetMirrors>(replicas.copies()).await,
-            CheckClaim::KIND => raw.serve::<CheckClaim>(replicas.copies()).await,
-            CheckPollDelivery::KIND => raw.serve::<CheckPollDelivery>(groups).await,
-            GetOffsetsWithStability::KIND => raw.serve::<GetOffsetsWithStability>(groups).await,
-            GetResets::KIND => raw.serve::<GetResets>(groups).await,
-            AbortTransaction::KIND => raw.serve::<AbortTransaction>(transactions).await,
-            AppendInTransaction::KIND => raw.serve::<AppendInTransaction>(transactions).await,
-            BeginRequest::KIND => raw.serve::<BeginRequest>(transactions).await,
-            CommitInTransaction::KIND => raw.serve::<CommitInTransaction>(transactions).await,
-            CommitRequest::KIND => raw.serve::<CommitRequest>(transactions).await,
-            DescribeTransaction::KIND => raw.serve::<DescribeTransaction>(transactions).await,
-            EndParticipant::KIND => raw.serve::<EndParticipant>(transactions).await,
-            Enlist::KIND => raw.serve::<Enlist>(transactions).await,
-            GetOrphanDecision::KIND => raw.serve::<GetOrphanDecision>(transactions).await,
-            ListTransactions::KIND => raw.serve::<ListTransactions>(transactions).await,
-            Acquire::KIND => raw.serve::<Acquire>(queues).await,
-            AwaitRecords::KIND => raw.serve::<AwaitRecords>(queues).await,
-            Settle::KIND => raw.serve::<Settle>(queues).await,
-            Redrive::KIND => raw.serve::<Redrive>(queues).await,
-            GetQueueDetails::KIND => raw.serve::<GetQueueDetails>(queues).await,
-            GetRecordProgress::KIND => raw.serve::<GetRecordProgress>(queues).await,
-            ListDead::KIND => raw.serve::<ListDead>(queues).await,
-            ListJobs::KIND => raw.serve::<ListJobs>(queues).await,
-            MarkJobs::KIND => raw.serve::<MarkJobs>(queues).await,
-            CountAtRisk::KIND => raw.serve::<CountAtRisk>(queues).await,
-            GetSchedules::KIND => raw.serve::<GetSchedules>(queues).await,
-            ExportProgress::KIND => raw.serve::<ExportProgress>(queues).await,
-            ImportProgress::KIND => raw.serve::<ImportProgress>(queues).await,
-            GetQueueStats::KIND => raw.serve::<GetQueueStats>(queues).await,
-            ReadProbe::KIND => raw.serve::<ReadProbe>(cluster).await,
-            GetTierStatus::KIND => raw.serve::<GetTierStatus>(&*components.tiering).await,
-            DiscardOffsets::KIND => raw.serve::<DiscardOffsets>(&*components.tiering).await,
-            GetLevel5TierStatus::KIND => {
-                raw.serve::<GetLevel5TierStatus>(&*components.tiering).await
-            }
-            DiscardEntries::KIND => raw.serve::<DiscardEntries>(&components.losses).await,
-            HealAt::KIND => raw.serve::<HealAt>(&*components.losses).await,
-            SettleLoss::KIND => raw.serve::<SettleLoss>(&*components.losses).await,
-            ReadForLeader::KIND => raw.serve::<ReadForLeader>(replicas).await,
-            ForceDiscard::KIND => raw.serve::<ForceDiscard>(&*components.tiering).await,
-            ChangeLocation::KIND => raw.serve::<ChangeLocation>(&*components.tiering).await,
-            CheckLocation::KIND => raw.serve::<CheckLocation>(&*components.tiering).await,
-            ShareDifferences::KIND => raw.serve::<ShareDifferences>(comparisons).await,
-            GetStateDigest::KIND => raw.serve::<GetStateDigest>(comparisons).await,
-            GetContents::KIND => raw.serve::<GetContents>(comparisons).await,
-            GetExpiryLimit::KIND => raw.serve::<GetExpiryLimit>(comparisons).await,
-            ComparePage::KIND => raw.serve::<ComparePage>(comparisons).await,
-            RepairFrom::KIND => raw.serve::<RepairFrom>(comparisons).await,
-            GetDifferences::KIND => raw.serve::<GetDifferences>(cluster).await,
-            GetDistrusted::KIND => raw.serve::<GetDistrusted>(cluster).await,
-            GetDisk::KIND => raw.serve::<GetDisk>(cluster).await,
-            GetObstacles::KIND => raw.serve::<GetObstacles>(cluster).await,
-            GetRevision::KIND => raw.serve::<GetRevision>(replicas).await,
-            ChangeSchemas::KIND => raw.serve::<ChangeSchemas>(&components.schemas).await,
+            GetMirrors::KIND => raw.prepare::<GetMirrors>(replicas.copies()),
+            CheckClaim::KIND => raw.prepare::<CheckClaim>(replicas.copies()),
+            CheckPollDelivery::KIND => raw.prepare::<CheckPollDelivery>(groups),
+            GetOffsetsWithStability::KIND => raw.prepare::<GetOffsetsWithStability>(groups),
+            GetResets::KIND => raw.prepare::<GetResets>(groups),
+            AbortTransaction::KIND => raw.prepare::<AbortTransaction>(transactions),
+            AppendInTransaction::KIND => raw.prepare::<AppendInTransaction>(transactions),
+            BeginRequest::KIND => raw.prepare::<BeginRequest>(transactions),
+            CommitInTransaction::KIND => raw.prepare::<CommitInTransaction>(transactions),
+            CommitRequest::KIND => raw.prepare::<CommitRequest>(transactions),
+            DescribeTransaction::KIND => raw.prepare::<DescribeTransaction>(transactions),
+            EndParticipant::KIND => raw.prepare::<EndParticipant>(transactions),
+            Enlist::KIND => raw.prepare::<Enlist>(transactions),
+            GetOrphanDecision::KIND => raw.prepare::<GetOrphanDecision>(transactions),
+            ListTransactions::KIND => raw.prepare::<ListTransactions>(transactions),
+            Acquire::KIND => raw.prepare::<Acquire>(queues),
+            AwaitRecords::KIND => raw.prepare::<AwaitRecords>(queues),
+            Settle::KIND => raw.prepare::<Settle>(queues),
+            Redrive::KIND => raw.prepare::<Redrive>(queues),
+            GetQueueDetails::KIND => raw.prepare::<GetQueueDetails>(queues),
+            GetRecordProgress::KIND => raw.prepare::<GetRecordProgress>(queues),
+            ListDead::KIND => raw.prepare::<ListDead>(queues),
+            ListJobs::KIND => raw.prepare::<ListJobs>(queues),
+            MarkJobs::KIND => raw.prepare::<MarkJobs>(queues),
+            CountAtRisk::KIND => raw.prepare::<CountAtRisk>(queues),
+            GetSchedules::KIND => raw.prepare::<GetSchedules>(queues),
+            ExportProgress::KIND => raw.prepare::<ExportProgress>(queues),
+            ImportProgress::KIND => raw.prepare::<ImportProgress>(queues),
+            GetQueueStats::KIND => raw.prepare::<GetQueueStats>(queues),
+            ReadProbe::KIND => raw.prepare::<ReadProbe>(cluster),
+            GetTierStatus::KIND => raw.prepare::<GetTierStatus>(&*components.tiering),
+            DiscardOffsets::KIND => raw.prepare::<DiscardOffsets>(&*components.tiering),
+            GetLevel5TierStatus::KIND => raw.prepare::<GetLevel5TierStatus>(&*components.tiering),
+            DiscardEntries::KIND => raw.prepare::<DiscardEntries>(&components.losses),
+            HealAt::KIND => raw.prepare::<HealAt>(&*components.losses),
+            SettleLoss::KIND => raw.prepare::<SettleLoss>(&*components.losses),
+            ReadForLeader::KIND => raw.prepare::<ReadForLeader>(replicas),
+            ForceDiscard::KIND => raw.prepare::<ForceDiscard>(&*components.tiering),
+            ChangeLocation::KIND => raw.prepare::<ChangeLocation>(&*components.tiering),
+            CheckLocation::KIND => raw.prepare::<CheckLocation>(&*components.tiering),
+            ShareDifferences::KIND => raw.prepare::<ShareDifferences>(comparisons),
+            GetStateDigest::KIND => raw.prepare::<GetStateDigest>(comparisons),
+            GetContents::KIND => raw.prepare::<GetContents>(comparisons),
+            GetExpiryLimit::KIND => raw.prepare::<GetExpiryLimit>(comparisons),
+            ComparePage::KIND => raw.prepare::<ComparePage>(comparisons),
+            RepairFrom::KIND => raw.prepare::<RepairFrom>(comparisons),
+            GetDifferences::KIND => raw.prepare::<GetDifferences>(cluster),
+            GetDistrusted::KIND => raw.prepare::<GetDistrusted>(cluster),
+            GetDisk::KIND => raw.prepare::<GetDisk>(cluster),
+            GetObstacles::KIND => raw.prepare::<GetObstacles>(cluster),
+            GetRevision::KIND => raw.prepare::<GetRevision>(replicas),
+            ChangeSchemas::KIND => raw.prepare::<ChangeSchemas>(&components.schemas),
             _ => {
                 // The call comes from a newer version during a rolling upgrade, so the error is
                 // retriable.
                 let message = format!("call of kind {kind} is not known to this version of Ottla");
                 Err(Error::new(ErrorKind::NotReady, message).into())
             }
-        }
+        };
+        let Prepared { permit, is_once, served } = prepared?;
+        router.serve_permitted(&raw.target, permit, is_once, served).await
     }
 }
 
@@ -291,7 +299,6 @@ struct RawPeerCall<'a> {
     from: NodeId,
     target: Target,
     body: Bytes,
-    router: &'a Router,
     monitor: &'a Monitor,
 }
 
@@ -300,6 +307,14 @@ struct RawPeerCall<'a> {
 struct Terms {
     permit: Option<Permit>,
     deadline: Instant,
+}
+
+/// A decoded call without its type, so that the code that awaits it is compiled once.
+struct Prepared<'a> {
+    permit: Option<Permit>,
+    is_once: bool,
+    /// Serves the call and encodes its reply.
+    served: BoxFuture<'a, Result<Vec<Bytes>, NotServed>>,
 }
 
 impl RawPeerCall<'_> {
@@ -312,21 +327,26 @@ impl RawPeerCall<'_> {
         Ok((call, Terms { permit, deadline: Instant::now() + context.budget }))
     }
 
-    /// Decodes the call, serves it with `component`, and encodes the reply.
-    async fn serve<C: Call>(&self, component: &impl Serve<C>) -> Result<Vec<Bytes>, NotServed> {
+    /// Decodes the call, and prepares to serve it with `component`.
+    fn prepare<'a, C: Call>(
+        &'a self,
+        component: &'a impl Serve<C>,
+    ) -> Result<Prepared<'a>, NotServed> {
         let (call, terms) = self.decode::<C>()?;
-        self.run(component, call, terms).await
+        Ok(self.prepare_decoded(component, call, terms))
     }
 
-    async fn run<C: Call>(
-        &self,
-        component: &impl Serve<C>,
+    fn prepare_decoded<'a, C: Call>(
+        &'a self,
+        component: &'a impl Serve<C>,
         call: C,
         Terms { permit, deadline }: Terms,
-    ) -> Result<Vec<Bytes>, NotServed> {
-        let reply =
-            self.router.serve_permitted(component, &self.target, call, permit, deadline).await?;
-        Ok(encode_reply(reply))
+    ) -> Prepared<'a> {
+        let is_once = matches!(call.lateness(), Lateness::Once(_));
+        let served = Box::pin(async move {
+            Ok(encode_reply(component.serve(&self.target, call, deadline).await?))
+        });
+        Prepared { permit, is_once, served }
     }
 }
 

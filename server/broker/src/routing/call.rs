@@ -25,6 +25,7 @@ use server_core::error::{Error, ErrorDetails, ErrorKind};
 use server_core::stages::{RemoteStages, Stages};
 use std::io;
 use std::time::Duration;
+use storage::codec::{Decoder, Encoder};
 
 /// The size of a length prefix.
 const LENGTH_BYTES: usize = 4;
@@ -102,6 +103,7 @@ pub(crate) enum RetrySafety {
 }
 
 /// The protection of a call against an attempt that arrives after its retry.
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lateness<R> {
     /// The call is never retried, changes nothing, or names the state that it applies to.
     Harmless,
@@ -194,26 +196,43 @@ pub(super) fn encode_request<C: Call>(
     permit: Option<Permit>,
 ) -> Vec<Bytes> {
     let (control, batches) = call.into_parts();
-    let control = match permit {
-        None => storage::codec::encode(&(control, context)),
-        Some(permit) => {
-            storage::codec::encode_versioned(PERMITTED_VERSION, &((control, context), permit))
-        }
-    };
-    with_batches(&control, batches)
+    let mut encoder = Encoder::new(if permit.is_some() { Some(PERMITTED_VERSION) } else { None });
+    encoder.write(&control);
+    end_request(encoder, context, permit, batches)
+}
+
+fn end_request(
+    mut encoder: Encoder,
+    context: CallContext,
+    permit: Option<Permit>,
+    batches: Vec<RecordBatch>,
+) -> Vec<Bytes> {
+    encoder.write(&context);
+    if let Some(permit) = permit {
+        encoder.write(&permit);
+    }
+    with_batches(&encoder.into_bytes(), batches)
 }
 
 /// Decodes a request, its context and its permit.
 pub(crate) fn decode_request<C: Call>(body: Bytes) -> io::Result<(C, CallContext, Option<Permit>)> {
-    let (control, batches) = split_field(body)?;
-    let ((control, context), permit) = if storage::codec::version_of(&control) == PERMITTED_VERSION
-    {
-        let (request, permit) = storage::codec::decode(&control)?;
-        (request, Some(permit))
-    } else {
-        (storage::codec::decode(&control)?, None)
-    };
+    let (field, batches) = split_field(body)?;
+    let mut decoder = Decoder::new(&field)?;
+    let control = decoder.read()?;
+    let (context, permit) = read_conditions(decoder, &field)?;
     Ok((C::from_parts(control, batches)?, context, permit))
+}
+
+/// Reads the end of the control part `field` of a request.
+fn read_conditions(
+    mut decoder: Decoder<'_>,
+    field: &[u8],
+) -> io::Result<(CallContext, Option<Permit>)> {
+    let context = decoder.read()?;
+    let has_permit = storage::codec::version_of(field) == PERMITTED_VERSION;
+    let permit = if has_permit { Some(decoder.read()?) } else { None };
+    decoder.finish()?;
+    Ok((context, permit))
 }
 
 /// Prepends the timing breakdown to an encoded reply.
@@ -231,7 +250,11 @@ pub(crate) fn with_stages(stages: &Stages, mut reply: Vec<Bytes>) -> Vec<Bytes> 
 /// Encodes a successful reply as a list of buffers.
 pub(crate) fn encode_reply<R: Message>(reply: R) -> Vec<Bytes> {
     let (control, batches) = reply.into_parts();
-    encode_parts(&Ok::<_, NotServed>(control), batches)
+    let mut encoder = Encoder::new(None);
+    // `Ok(())` followed by a value is the encoding of `Ok(value)`.
+    encoder.write(&Ok::<(), NotServed>(()));
+    encoder.write(&control);
+    with_batches(&encoder.into_bytes(), batches)
 }
 
 /// Encodes an error reply as a list of buffers.
@@ -246,24 +269,33 @@ pub(crate) fn encode_not_served(error: &NotServed, has_details: bool) -> Vec<Byt
     buffers
 }
 
-/// Decodes the timing breakdown, and the reply or its error.
-pub(super) fn decode_reply<R: Message>(
-    body: Bytes,
-) -> io::Result<(RemoteStages, Result<R, NotServed>)> {
-    let (stages, body) = split_field(body)?;
+/// Splits a response into its timing breakdown and its encoded reply.
+pub(super) fn split_stages(body: Bytes) -> io::Result<(RemoteStages, Bytes)> {
+    let (stages, reply) = split_field(body)?;
     let stages =
         if stages.is_empty() { RemoteStages::default() } else { storage::codec::decode(&stages)? };
-    let (reply, batches): (Result<R::Control, NotServed>, Bytes) = decode_control(body)?;
-    let reply = match reply {
-        Ok(control) => Ok(R::from_parts(control, batches)?),
-        Err(NotServed::Failed(error)) if !batches.is_empty() => {
-            // Details are optional, so those of a later release must not hide the error.
-            let details = storage::codec::decode(&batches).unwrap_or_default();
-            Err(NotServed::Failed(Error { details, ..error }))
-        }
-        Err(error) => Err(error),
-    };
     Ok((stages, reply))
+}
+
+/// Decodes a reply, or the reason why the call was not served.
+pub(super) fn decode_reply<R: Message>(reply: Bytes) -> io::Result<Result<R, NotServed>> {
+    let (field, batches) = split_field(reply)?;
+    let mut decoder = Decoder::new(&field)?;
+    if let Err(refusal) = decoder.read::<Result<(), NotServed>>()? {
+        decoder.finish()?;
+        return Ok(Err(with_details(refusal, &batches)));
+    }
+    let control = decoder.read()?;
+    decoder.finish()?;
+    Ok(Ok(R::from_parts(control, batches)?))
+}
+
+/// Adds the details that follow an encoded error. They are optional, so those of a later release
+/// must not hide the error.
+fn with_details(refusal: NotServed, encoded: &[u8]) -> NotServed {
+    let NotServed::Failed(error) = refusal else { return refusal };
+    let details = storage::codec::decode(encoded).unwrap_or_default();
+    NotServed::Failed(Error { details, ..error })
 }
 
 pub(super) fn encode_parts(control: &impl Serialize, batches: Vec<RecordBatch>) -> Vec<Bytes> {
@@ -315,7 +347,7 @@ pub(crate) fn reencode_request<C: Call>(body: Bytes) -> io::Result<Vec<u8>> {
 /// Decodes a reply and encodes it again, for the fuzzer.
 #[cfg(fuzzing)]
 pub(crate) fn reencode_reply<C: Call>(body: Bytes) -> io::Result<Vec<u8>> {
-    let (_, reply) = decode_reply::<C::Reply>(body)?;
+    let reply = decode_reply::<C::Reply>(split_stages(body)?.1)?;
     let buffers = reply.map_or_else(|error| encode_not_served(&error, true), encode_reply);
     Ok([&[0; LENGTH_BYTES][..], &buffers.concat()].concat())
 }
@@ -352,6 +384,28 @@ mod tests {
         buffers.concat().into()
     }
 
+    fn decode_response(body: Bytes) -> io::Result<(RemoteStages, Result<bool, NotServed>)> {
+        let (stages, reply) = split_stages(body)?;
+        Ok((stages, decode_reply(reply)?))
+    }
+
+    #[test]
+    fn a_control_part_is_encoded_as_one_value() {
+        use storage::codec::{encode, encode_versioned};
+        let context = CallContext { budget: Duration::from_millis(50), trace: Some(3) };
+        let permit = Permit { issuer: NodeId(2), term: 300, number: 9 };
+        let permitted = encode_request(Ping(700), context, Some(permit));
+        let decoded = decode_request::<Ping>(joined(&permitted)).unwrap();
+        assert_eq!(decoded, (Ping(700), context, Some(permit)));
+        for (buffers, value) in [
+            (encode_request(Ping(700), context, None), encode(&(Ping(700), context))),
+            (permitted, encode_versioned(2, &((Ping(700), context), permit))),
+            (encode_reply(Ping(700)), encode(&Ok::<_, NotServed>(Ping(700)))),
+        ] {
+            assert_eq!(joined(&buffers), length_prefixed(&value));
+        }
+    }
+
     #[test]
     fn requests_round_trip_with_their_timeout_and_replies_are_typed() {
         let context = CallContext { budget: Duration::from_millis(50), trace: Some(u128::MAX) };
@@ -361,11 +415,11 @@ mod tests {
         assert!(decode_request::<Ping>(longer).is_err());
         let stages = Stages::since(Instant::now());
         let quick = joined(&with_stages(&stages, encode_reply(true)));
-        assert_eq!(decode_reply::<bool>(quick).unwrap(), (RemoteStages::default(), Ok(true)));
+        assert_eq!(decode_response(quick).unwrap(), (RemoteStages::default(), Ok(true)));
         let started_at = Instant::now().checked_sub(Duration::from_secs(1)).unwrap();
         stages.record(Stage::Log, started_at, Instant::now());
         let slow = joined(&with_stages(&stages, encode_reply(true)));
-        let (remote, reply) = decode_reply::<bool>(slow).unwrap();
+        let (remote, reply) = decode_response(slow).unwrap();
         assert!(!remote.is_empty() && reply == Ok(true), "{remote:?}");
     }
 
@@ -374,7 +428,7 @@ mod tests {
         let error = NotServed::NotLeader { leader: Some(NodeId(3)), address: Some("h:1".into()) };
         let stages = Stages::since(Instant::now());
         let body = joined(&with_stages(&stages, encode_not_served(&error, true)));
-        assert_eq!(decode_reply::<bool>(body).unwrap().1, Err(error));
+        assert_eq!(decode_response(body).unwrap().1, Err(error));
     }
 
     #[test]
@@ -388,15 +442,15 @@ mod tests {
         let fields = (plain.kind, &plain.message, plain.range, plain.retry_after, plain.due);
         assert_eq!(storage::codec::encode(&plain), storage::codec::encode(&fields));
         assert!(encode(true).starts_with(&encode(false)));
-        assert_eq!(decode_reply::<bool>(encode(false)).unwrap().1, Err(plain.into()));
-        assert_eq!(decode_reply::<bool>(encode(true)).unwrap().1, Err(detailed.clone()));
+        assert_eq!(decode_response(encode(false)).unwrap().1, Err(plain.into()));
+        assert_eq!(decode_response(encode(true)).unwrap().1, Err(detailed.clone()));
     }
 
     proptest! {
         #[test]
         fn decoding_arbitrary_bytes_as_a_routed_call_never_panics(bytes: Vec<u8>) {
             drop(decode_request::<Ping>(Bytes::from(bytes.clone())));
-            drop(decode_reply::<bool>(Bytes::from(bytes)));
+            drop(decode_response(Bytes::from(bytes)));
         }
     }
 }

@@ -23,9 +23,10 @@
 //! replica learns of a leader. The deadline bounds the whole process.
 //!
 //! The router is independent of specific calls: the component that makes a call also serves it on
-//! the leader ([`Serve`]).
+//! the leader ([`Serve`]). Its logic is compiled once, for [calls without their types](erased).
 
 mod call;
+mod erased;
 mod hints;
 mod leader_search;
 mod leaders;
@@ -53,6 +54,7 @@ pub(crate) use relay::RELAY_KIND;
 
 use bytes::Bytes;
 use call::CallContext;
+use erased::{AnyCall, AnyRouted, Properties, Routed};
 use hints::LeaderHints;
 use leader_search::{AttemptFailure, LeaderSearch};
 use leaders::FailedLeaderLookups;
@@ -69,6 +71,7 @@ use server_core::stages::{self, Stage};
 use server_core::tasks::boxed;
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::planted;
@@ -126,8 +129,8 @@ struct Path {
 
 /// The reason why a call may be retried, and the leader if the broker named one.
 type Retry = (AttemptFailure, Option<NodeId>);
-/// The result of one attempt.
-type AttemptResult<R> = Result<Result<R, Error>, Retry>;
+/// The result of one attempt. The call holds the reply of a successful one.
+type AttemptResult = Result<Result<(), Error>, Retry>;
 
 /// Finds the leaders of Raft groups and sends calls to them.
 pub(crate) struct Router {
@@ -220,10 +223,22 @@ impl Router {
         call: C,
         deadline: Instant,
     ) -> Result<C::Reply, Error> {
-        let needs_permit = !matches!(call.lateness(), Lateness::Harmless);
+        let mut routed = Routed { local, call, reply: None };
+        self.route_any(target, &mut routed, deadline).await?;
+        Ok(routed.into_reply())
+    }
+
+    async fn route_any(
+        &self,
+        target: &Target,
+        routed: &mut dyn AnyRouted,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let call = routed.call().properties();
+        let needs_permit = call.lateness != Lateness::Harmless;
         let has_permit = needs_permit && self.image().has_level(PERMITS_LEVEL);
-        let is_once = has_permit && matches!(call.lateness(), Lateness::Once(_));
-        let safety = match retry_safety(&call) {
+        let is_once = has_permit && call.lateness == Lateness::Once(());
+        let safety = match retry_safety(call) {
             RetrySafety::Idempotent if needs_permit && !has_permit => RetrySafety::NonIdempotent,
             safety @ (RetrySafety::Idempotent | RetrySafety::NonIdempotent | RetrySafety::Safe) => {
                 safety
@@ -233,36 +248,33 @@ impl Router {
         let mut search = LeaderSearch::default();
         loop {
             let likely = [self.local_leader(target.group), self.hints.get(target.group)];
-            let relay = search.take_relay().filter(|(_, via)| self.may_relay(&call, *via));
+            let relay = search.take_relay().filter(|(_, via)| self.may_relay(call, *via));
             let next = relay.map(|(leader, via)| (leader, Some(via)));
             let next = next.or_else(|| Some((search.next(&likely, &target.candidates)?, None)));
             if let Some((broker, via)) = next {
                 let path = Path { broker, via, safety };
                 let result = if has_permit {
                     let permit = &mut unanswered;
-                    Box::pin(self.attempt_with_permit(local, target, &call, path, permit, deadline))
-                        .await
+                    Box::pin(self.attempt_with_permit(target, routed, path, permit, deadline)).await
                 } else {
-                    self.attempt(local, target, &call, path, None, deadline).await
+                    self.attempt(target, routed, path, None, deadline).await
                 };
                 if is_once && unanswered.is_none() {
                     search.clear_doubt();
                 }
                 match result {
-                    Ok(Ok(mut reply)) => {
+                    Ok(Ok(())) => {
                         self.hints.insert(target.group, broker);
                         if search.is_in_doubt() {
-                            call.qualify_reply(&mut reply);
+                            routed.qualify_reply();
                         }
-                        return Ok(reply);
+                        return Ok(());
                     }
                     Ok(Err(error)) => {
-                        if search.is_in_doubt()
-                            && let Some(reply) = call.already_applied(&error)
-                        {
-                            return Ok(reply);
+                        if search.is_in_doubt() && routed.already_applied(&error) {
+                            return Ok(());
                         }
-                        let is_settled = call.rules_out_earlier_attempts(&error);
+                        let is_settled = routed.rules_out_earlier_attempts(&error);
                         if let Some(error) = search.final_error(&target.name, error, is_settled) {
                             return Err(error);
                         }
@@ -291,8 +303,8 @@ impl Router {
         }
     }
 
-    fn may_relay(&self, call: &impl Call, via: NodeId) -> bool {
-        via != self.id() && call.is_relayable() && self.image().has_level(RELAY_LEVEL)
+    fn may_relay(&self, call: Properties, via: NodeId) -> bool {
+        via != self.id() && call.is_relayable && self.image().has_level(RELAY_LEVEL)
     }
 
     /// Returns a broker that may relay calls to a group with one replica. Such a group has no
@@ -308,35 +320,37 @@ impl Router {
     }
 
     /// Sends the call to one broker.
-    async fn attempt<C: Call>(
+    async fn attempt(
         &self,
-        local: &impl Serve<C>,
         target: &Target,
-        call: &C,
+        routed: &mut dyn AnyRouted,
         path: Path,
         permit: Option<Permit>,
         deadline: Instant,
-    ) -> AttemptResult<C::Reply> {
+    ) -> AttemptResult {
         let Path { broker, via, safety } = path;
         let response = if broker == self.id() {
             // An isolated leader must not use up the whole deadline.
-            let is_repeatable =
-                safety == RetrySafety::Idempotent && !matches!(call.lateness(), Lateness::Once(_));
+            let is_once = routed.call().properties().lateness == Lateness::Once(());
+            let is_repeatable = safety == RetrySafety::Idempotent && !is_once;
             let deadline = if is_repeatable {
                 deadline.min(Instant::now() + ATTEMPT_TIMEOUT)
             } else {
                 deadline
             };
-            Ok(self.serve_permitted(local, target, call.clone(), permit, deadline).await)
+            Ok(self.serve_permitted(target, permit, is_once, routed.serve(target, deadline)).await)
         } else if via.is_none() && target.group != METADATA_GROUP && self.node.is_silent(broker) {
             // The metadata group is exempt: a new or removed node receives no heartbeats, but must
             // still call it.
             Err(CallError::NotSent { to: broker, why: "it sends no heartbeats".to_owned() })
         } else {
-            self.call_via(path, target.group, call.clone(), permit, deadline).await
+            let reply = self.call_via(path, target.group, routed.call(), permit, deadline).await;
+            reply.and_then(|body| {
+                routed.decode_reply(body).map_err(|error| unreadable(broker, &error))
+            })
         };
         match response {
-            Ok(Ok(reply)) => Ok(Ok(reply)),
+            Ok(Ok(())) => Ok(Ok(())),
             Ok(Err(refusal)) => self.after_refusal(refusal, safety).map(Err),
             Err(error) => after_call_error(target, error, safety).map(Err),
         }
@@ -366,26 +380,32 @@ impl Router {
         call: C,
         deadline: Instant,
     ) -> Result<Result<C::Reply, NotServed>, CallError> {
-        let path = Path { broker: to, via: None, safety: retry_safety(&call) };
-        self.call_via(path, group, call, None, deadline).await
+        let path = Path { broker: to, via: None, safety: retry_safety(call.properties()) };
+        match call::decode_reply(self.call_via(path, group, &call, None, deadline).await?) {
+            Ok(reply) => Ok(reply),
+            Err(error) => Err(unreadable(to, &error)),
+        }
     }
 
-    async fn call_via<C: Call>(
+    /// Sends a call to another broker, and returns its encoded reply.
+    #[boxed]
+    async fn call_via(
         &self,
-        Path { broker: to, via, safety }: Path,
+        path: Path,
         group: GroupId,
-        mut call: C,
+        call: &dyn AnyCall,
         permit: Option<Permit>,
         deadline: Instant,
-    ) -> Result<Result<C::Reply, NotServed>, CallError> {
-        let mut slot = None;
-        if !call.wait().is_zero()
-            && let Some(immediate) = call.without_wait()
-        {
+    ) -> Result<Bytes, CallError> {
+        let Path { broker: to, via, safety } = path;
+        let wait = call.properties().wait;
+        let immediate = if wait.is_zero() { None } else { call.immediate() };
+        let (mut call, mut slot) = (call, None);
+        if let Some(immediate) = immediate.as_deref() {
             slot = self.long_polls.try_acquire().ok();
             if slot.is_none() {
                 // Wait locally, which does not occupy an inter-broker call slot.
-                let wake_at = Instant::now() + LOCAL_WAIT_MAX.min(call.wait());
+                let wake_at = Instant::now() + LOCAL_WAIT_MAX.min(wait);
                 let _stage = stages::begin(Stage::Wait, Some(group));
                 sleep_until(wake_at.min(deadline)).await;
                 call = immediate;
@@ -393,37 +413,35 @@ impl Router {
         }
         let now = Instant::now();
         let total_budget = deadline.saturating_duration_since(now);
-        let is_once = matches!(call.lateness(), Lateness::Once(_));
+        let Properties { kind, lateness, wait, is_cancellable, .. } = call.properties();
+        let is_once = lateness == Lateness::Once(());
         let (deadline, grace) = match safety {
             RetrySafety::NonIdempotent => (deadline, FAILOVER_GRACE_NO_RETRY),
             RetrySafety::Idempotent | RetrySafety::Safe => {
                 let image = self.image();
                 let transfer_time =
                     image.group(group).map(|(_, _, topic, _)| topic.settings.transfer_time());
-                let timeout = call.wait() + ATTEMPT_TIMEOUT + transfer_time.unwrap_or_default();
+                let timeout = wait + ATTEMPT_TIMEOUT + transfer_time.unwrap_or_default();
                 let grace = if is_once { FAILOVER_GRACE_NO_RETRY } else { FAILOVER_GRACE };
                 (deadline.min(now + timeout), grace)
             }
         };
         let budget = deadline.saturating_duration_since(now);
-        let is_long_poll = !call.wait().is_zero();
-        let envelope =
-            Envelope { to, kind: C::KIND, is_cancellable: call.is_cancellable(), budget };
+        let is_long_poll = !wait.is_zero();
+        let envelope = Envelope { to, kind, is_cancellable, budget };
         // A call that cannot be repeated runs on after its attempt, and the retry waits for it.
         let budget = if is_once { total_budget } else { budget };
         let context = CallContext { budget, trace: stages::sampled_trace_id() };
-        let body = call::encode_request(call, context, permit);
+        let body = call.encode(context, permit);
         let reply = self.exchange(envelope, via, group, body, grace, is_long_poll).await?;
         drop(slot);
-        let (remote_stages, reply) = call::decode_reply(reply).map_err(|error| {
-            CallError::Unanswered { to, why: format!("cannot decode its response: {error}") }
-        })?;
+        let (remote_stages, reply) =
+            call::split_stages(reply).map_err(|error| unreadable(to, &error))?;
         stages::merge_remote(to, group, now.into_std(), &remote_stages);
         Ok(reply)
     }
 
     /// Sends an encoded call, and waits for its reply until `grace` after a failover.
-    #[boxed]
     async fn exchange(
         &self,
         envelope: Envelope,
@@ -548,9 +566,13 @@ fn after_call_error(
     }
 }
 
+/// Returns the error for a response that cannot be decoded.
+fn unreadable(to: NodeId, error: &io::Error) -> CallError {
+    CallError::Unanswered { to, why: format!("cannot decode its response: {error}") }
+}
+
 /// Returns whether the call is safe to retry.
-fn retry_safety(call: &impl Call) -> RetrySafety {
-    let safety = call.retry_safety();
+fn retry_safety(Properties { safety, .. }: Properties) -> RetrySafety {
     if planted!(RetryUnknown) && safety == RetrySafety::NonIdempotent {
         return RetrySafety::Idempotent;
     }

@@ -1,6 +1,7 @@
 //! Sends and serves the calls that need a [permit](super::permits).
 
 use super::call::{Call, Lateness, NotServed, RetrySafety, plain_messages};
+use super::erased::{AnyRouted, Routed};
 use super::leader_search::AttemptFailure;
 use super::permits::{Effect, Permit};
 use super::{AttemptResult, Path, Router, Serve, Target, outcome_unknown};
@@ -94,65 +95,61 @@ impl Serve<GetPermit> for Router {
 impl Router {
     /// Makes one attempt of a call with a new permit. `unanswered` holds the permit of the last
     /// attempt for as long as that may still take effect.
-    pub(super) async fn attempt_with_permit<C: Call>(
+    pub(super) async fn attempt_with_permit(
         &self,
-        local: &impl Serve<C>,
         target: &Target,
-        call: &C,
+        routed: &mut dyn AnyRouted,
         path: Path,
         unanswered: &mut Option<Permit>,
         deadline: Instant,
-    ) -> AttemptResult<C::Reply> {
-        let request = GetPermit { previous: *unanswered };
-        let granted = match self.attempt(self, target, &request, path, None, deadline).await {
-            Ok(Ok(granted)) => granted,
+    ) -> AttemptResult {
+        let call = GetPermit { previous: *unanswered };
+        let mut request = Routed { local: self, call, reply: None };
+        let granted = match self.attempt(target, &mut request, path, None, deadline).await {
+            Ok(Ok(())) => request.into_reply(),
             Ok(Err(error)) => return Ok(Err(error)),
             Err((AttemptFailure::NoResponse(reason), leader)) => {
                 return Err((AttemptFailure::NotSent(reason), leader));
             }
             Err(failure) => return Err(failure),
         };
-        match (call.lateness(), granted.previous) {
-            (Lateness::Once(reply), Effect::Applied) => return Ok(Ok(reply)),
-            (Lateness::Once(_), Effect::Unknown) => {
+        match (routed.call().properties().lateness, granted.previous) {
+            (Lateness::Once(()), Effect::Applied) => {
+                routed.assume_applied();
+                return Ok(Ok(()));
+            }
+            (Lateness::Once(()), Effect::Unknown) => {
                 *unanswered = None;
                 return Ok(Err(outcome_unknown(target, "its leader did not confirm the change")));
             }
-            (Lateness::Once(_), Effect::None) | (Lateness::Harmless | Lateness::Ordered, _) => {}
+            (Lateness::Once(()), Effect::None) | (Lateness::Harmless | Lateness::Ordered, _) => {}
         }
-        let result = self.attempt(local, target, call, path, Some(granted.permit), deadline).await;
+        let result = self.attempt(target, routed, path, Some(granted.permit), deadline).await;
         let is_unanswered = matches!(result, Err((AttemptFailure::NoResponse(_), _)));
         *unanswered = is_unanswered.then_some(granted.permit);
         result
     }
 
-    /// Serves a call with `component`, unless it has a permit that is no longer valid.
-    pub(crate) async fn serve_permitted<C: Call>(
+    /// Runs a call on this node, unless it has a permit that is no longer valid.
+    pub(crate) async fn serve_permitted<T: Send>(
         &self,
-        component: &impl Serve<C>,
         target: &Target,
-        call: C,
         permit: Option<Permit>,
-        deadline: Instant,
-    ) -> Result<C::Reply, NotServed> {
-        let is_once = matches!(call.lateness(), Lateness::Once(_));
-        // Boxed, because every caller's future would otherwise embed the handler's future.
-        let served = Box::pin(component.serve(target, call, deadline));
+        is_once: bool,
+        served: BoxFuture<'_, Result<T, NotServed>>,
+    ) -> Result<T, NotServed> {
         let Some(permit) = permit else { return served.await };
-        let mut reply = None;
-        let served = async { served.await.map(|served| reply = Some(served)) };
-        self.run_permitted(target, permit, is_once, Box::pin(served)).boxed().await?;
-        Ok(reply.expect("the call has succeeded"))
+        self.run_permitted(target, permit, is_once, served).boxed().await
     }
 
-    /// Runs a call for as long as its permit is valid. It is compiled once for all types of calls.
-    async fn run_permitted(
+    /// Runs a call for as long as its permit is valid.
+    async fn run_permitted<T>(
         &self,
         target: &Target,
         permit: Permit,
         is_once: bool,
-        served: BoxFuture<'_, Result<(), NotServed>>,
-    ) -> Result<(), NotServed> {
+        served: BoxFuture<'_, Result<T, NotServed>>,
+    ) -> Result<T, NotServed> {
         let running = self.permits.start(permit.number, Instant::now());
         if planted!(LateCallApplied) && running.is_none() {
             return served.await;
