@@ -4,8 +4,8 @@
 //! of a node, and does not query records, users or tokens.
 
 use client::{Call, Client};
-use futures::future::join_all;
 use serde_json::{Map, Value, json};
+use server_core::fan_out::join_all;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;

@@ -18,6 +18,7 @@ use client::{Client, Error, Isolation, SearchEvent, SearchFilter};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use protocol::api::HeldPartition;
 use protocol::{PartitionId, TopicName, TopicPartition};
+use server_core::fan_out::FanOut;
 use std::ops::Range;
 
 /// The maximum number of partitions whose offsets are looked up concurrently.
@@ -186,7 +187,7 @@ async fn offset_ranges(
         let held = held_back::from_offsets(&at, offsets).filter(|_| is_limited);
         Ok::<_, Error>(((partition, start.max(log.start)..end.min(log.end)), held))
     };
-    Ok(stream::iter(partitions).map(look_up).buffer_unordered(LOOKUPS_MAX).try_collect().await?)
+    Ok(stream::iter(partitions).map(look_up).as_completed(LOOKUPS_MAX).try_collect().await?)
 }
 
 #[cfg(test)]

@@ -30,7 +30,7 @@ impl RequestHeader {
         let client_id = Option::<String>::read(&mut input)?;
         let flexible = find_api(key).is_some_and(|api| version >= api.flexible);
         let mut input = Input::new(input.rest(), version, flexible);
-        input.tags(|_, _| Ok(()))?;
+        input.tags(&mut |_, _| Ok(()))?;
         Ok((Self { key, version, correlation_id, client_id }, input.rest()))
     }
 

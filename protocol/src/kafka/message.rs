@@ -101,7 +101,7 @@ macro_rules! apis {
                         $( if matches!(input.version(), $has) {
                             message.$field = Field::read(input)?;
                         } )*
-                        input.tags(|_tag, _field| {
+                        input.tags(&mut |_tag, _field| {
                             $( if _tag == $tag {
                                 message.$tag_field = Some(Field::read(_field)?);
                             } )*

@@ -103,7 +103,7 @@ impl Input {
     /// bytes, so that it can decode the tags that it recognizes.
     pub fn tags(
         &mut self,
-        mut read_field: impl FnMut(u32, &mut Self) -> Result<(), Malformed>,
+        read_field: &mut dyn FnMut(u32, &mut Self) -> Result<(), Malformed>,
     ) -> Result<(), Malformed> {
         if !self.flexible {
             return Ok(());
@@ -416,7 +416,12 @@ impl<T: Field> Field for Option<Vec<T>> {
         }
         input.elements_remaining =
             input.elements_remaining.checked_sub(count).ok_or(Malformed::Elements)?;
-        (0..count).map(|_| T::read(input)).collect::<Result<_, _>>().map(Some)
+        // A loop, because `collect` would compile a dozen adapters for each type of element.
+        let mut elements = Vec::new();
+        for _ in 0..count {
+            elements.push(T::read(input)?);
+        }
+        Ok(Some(elements))
     }
 
     fn write(&self, output: &mut Output) {
@@ -575,7 +580,7 @@ mod tests {
         output.tags(vec![(9, field)]);
         5i16.write(&mut output);
         let mut input = Input::new(output.finish().concat().into(), 0, true);
-        input.tags(|_, _| Ok(())).unwrap();
+        input.tags(&mut |_, _| Ok(())).unwrap();
         assert_eq!(i16::read(&mut input), Ok(5));
     }
 }

@@ -6,11 +6,11 @@
 use crate::cluster::{QUEUE_PARTITIONS_MAX, QUEUES_MAX, open_replicas_max};
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use crate::{Broker, BrokerComponents};
-use futures::future::join_all;
 use protocol::levels::LARGE_COORDINATORS_LEVEL;
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use server_core::coordinator::limits::STATE_BYTES_MAX;
+use server_core::fan_out::join_all;
 use server_core::metadata::{IMAGE_BYTES_MAX, METADATA_GROUP};
 use server_core::registry::limits::CATALOG_BYTES_MAX;
 use server_core::tasks::boxed;

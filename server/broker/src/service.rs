@@ -166,7 +166,8 @@ impl PeerService {
             CountRecords::KIND => raw.prepare::<CountRecords>(replicas),
             SkipRecords::KIND => raw.prepare::<SkipRecords>(replicas),
             RELAY_KIND => {
-                return Box::pin(components.router.serve_relay(from, group, raw.body.clone())).await;
+                return Box::pin(components.router.serve_relay(from, group, raw.body.clone()))
+                    .await;
             }
             GetTail::KIND => raw.prepare::<GetTail>(replicas),
             TrimLog::KIND => raw.prepare::<TrimLog>(replicas),

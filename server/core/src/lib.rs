@@ -14,7 +14,7 @@
 //!   client_limits          client connections and their memory limits
 //!   memory                 the node's memory limit, and the budgets that follow from it
 //!   stages                 the latency breakdown of a request
-//!   config error loss process records tasks
+//!   config error fan_out loss process records tasks
 //! ```
 //!
 //! This crate is private to the workspace. Other programs use the `server` crate.
@@ -26,6 +26,7 @@ pub mod compaction;
 pub mod config;
 pub mod coordinator;
 pub mod error;
+pub mod fan_out;
 mod invariants;
 pub mod loss;
 pub mod memory;

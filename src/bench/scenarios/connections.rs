@@ -20,6 +20,7 @@ use crate::cli::table::Table;
 use client::Client;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use serde::Serialize;
+use server_core::fan_out::FanOut;
 use server_core::process;
 use server_core::tasks::in_background;
 use std::io;
@@ -117,7 +118,7 @@ async fn open_idle(target: &Target, broker: &str, count: u32) -> io::Result<Vec<
         let (_response, reusable) = connection.exchange(&request).await?;
         reusable.ok_or_else(|| io::ErrorKind::ConnectionAborted.into())
     };
-    stream::iter(0..count).map(connect).buffer_unordered(CONNECT_CONCURRENCY).try_collect().await
+    stream::iter(0..count).map(connect).as_completed(CONNECT_CONCURRENCY).try_collect().await
 }
 
 /// Runs the producers for the configured duration while opening `connections` new connections per

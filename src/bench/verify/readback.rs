@@ -11,6 +11,7 @@ use crate::cli::size::Count;
 use futures::stream::{StreamExt, TryStreamExt};
 use protocol::PartitionId;
 use protocol::batch::RecordBatch;
+use server_core::fan_out::FanOut;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -82,7 +83,7 @@ pub(in crate::bench) async fn read(
     let start = Instant::now();
     let reads =
         (0..partitions).map(|partition| read_partition(target, partition, unknown, &records));
-    let mut reads = pin!(futures::stream::iter(reads).buffered(CONCURRENCY).try_collect());
+    let mut reads = pin!(futures::stream::iter(reads).in_order(CONCURRENCY).try_collect());
     let mut ticker = interval_at(start + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
     let results: Vec<(ConsumedTallies, PartitionDigest)> = loop {
         tokio::select! {

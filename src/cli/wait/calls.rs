@@ -6,9 +6,10 @@
 use super::diagnosis::{self, Cause, Evidence, Subject};
 use super::{CHECK_INTERVAL, REPORT_AFTER, UPDATE_INTERVAL, record_diagnosis, report};
 use client::{Call, CallKind, Client, Error, PendingCall, PendingCalls};
-use futures::future::{join, join_all};
+use futures::future::join;
 use protocol::api::{ClusterView, TopicView};
 use serde::de::DeserializeOwned;
+use server_core::fan_out::join_all;
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;

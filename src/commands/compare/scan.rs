@@ -10,6 +10,7 @@ use protocol::TopicName;
 use protocol::api::ComparisonPage;
 use reqwest::Method;
 use serde_json::json;
+use server_core::fan_out::FanOut;
 
 /// The number of logs that are compared at a time.
 const LOGS_IN_FLIGHT_MAX: usize = 4;
@@ -24,7 +25,7 @@ pub(super) async fn compare_logs(
     let total = logs.len();
     let bar = output.spinner("comparing");
     let mut pending =
-        stream::iter(logs).map(|log| compare_log(log, client)).buffered(LOGS_IN_FLIGHT_MAX);
+        stream::iter(logs).map(|log| compare_log(log, client)).in_order(LOGS_IN_FLIGHT_MAX);
     let mut results = Vec::new();
     while let Some(result) = pending.next().await {
         match result {

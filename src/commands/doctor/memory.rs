@@ -3,9 +3,9 @@
 use super::{Finding, Level};
 use crate::cli::size::Size;
 use client::{Call, Client};
-use futures::future::join_all;
 use protocol::api::ClusterView;
 use server_core::memory::LimitSource;
+use server_core::fan_out::join_all;
 use server_core::memory::MemoryLimit;
 use server_core::process;
 

@@ -13,6 +13,7 @@ use copy::transfer::remote::CONCURRENT_REQUESTS_MAX;
 use copy::transfer::source::parse_topic_name;
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::api::{QueueView, ResetRow};
+use server_core::fan_out::FanOut;
 
 /// Flags of `ottla queue reset`.
 #[derive(Debug, clap::Args)]
@@ -130,5 +131,5 @@ async fn plan(
             to: offset.min(readable.end).max(readable.start),
         })
     });
-    rows.buffered(CONCURRENT_REQUESTS_MAX).try_collect().await
+    rows.in_order(CONCURRENT_REQUESTS_MAX).try_collect().await
 }

@@ -10,6 +10,7 @@ use crate::cli::output::Output;
 use crate::cli::table::Table;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::Serialize;
+use server_core::fan_out::FanOut;
 use std::collections::BTreeSet;
 
 /// The maximum number of versions that are read at the same time.
@@ -74,7 +75,7 @@ async fn read_versions(registry: &Registry, subject: &str) -> Result<Vec<Version
             Ok(VersionRow { version, id, schema_type, deleted, references })
         }
     });
-    rows.buffered(REQUESTS_MAX).try_collect().await
+    rows.in_order(REQUESTS_MAX).try_collect().await
 }
 
 fn versions_table(versions: &[VersionRow]) -> String {

@@ -54,7 +54,7 @@ pub(crate) fn split_header(
     let is_flexible = version >= api.flexible && api.key != api_versions::Request::KEY;
     let mut input = Input::new(frame, version, is_flexible);
     let correlation_id = i32::read(&mut input)?;
-    input.tags(|_, _| Ok(()))?;
+    input.tags(&mut |_, _| Ok(()))?;
     Ok((correlation_id, input.rest()))
 }
 

@@ -5,6 +5,7 @@ use crate::cluster::AccessChange;
 use futures::{StreamExt, TryStreamExt, stream};
 use server_core::config::LiveConfig;
 use server_core::error::{Error, ErrorKind};
+use server_core::fan_out::FanOut;
 use server_core::security::{Token, TokenHash, UserName};
 use server_core::tasks::boxed;
 use std::collections::BTreeMap;
@@ -102,6 +103,6 @@ impl Access {
     ) -> Result<(), Error> {
         let changes = stream::iter(changes)
             .map(|(hash, token)| self.change(AccessChange::SetToken { hash, token }, deadline));
-        changes.buffer_unordered(CHANGES_IN_FLIGHT_MAX).try_collect().await
+        changes.as_completed(CHANGES_IN_FLIGHT_MAX).try_collect().await
     }
 }

@@ -6,11 +6,11 @@
 
 use super::Cluster;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
-use futures::future::join_all;
 use protocol::TopicPartition;
 use protocol::levels::BLOCKERS_LEVEL;
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
+use server_core::fan_out::join_all;
 use server_core::metadata::{Image, METADATA_GROUP};
 use server_core::tasks::boxed;
 use server_core::transaction::TransactionalId;

@@ -4,10 +4,10 @@
 
 use super::Cluster;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
-use futures::future::join_all;
 use protocol::api::{HealthProblemKind, HealthReport};
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
+use server_core::fan_out::join_all;
 use server_core::metadata::METADATA_GROUP;
 use server_core::security::Tls;
 use server_core::security::tls::{BrokerCertificates, PendingFiles, TlsReport};

@@ -14,9 +14,9 @@ use super::{Cluster, capacity};
 use crate::planner::requests::{self, MoveRequest};
 use crate::planner::{Snapshot, creation};
 use crate::routing::{Call, NotServed, Serve, Target};
-use futures::future::join_all;
 use raft::{GroupId, NodeId, Proposal, Role};
 use server_core::error::{Error, ErrorKind};
+use server_core::fan_out::join_all;
 use server_core::metadata::command::CommandResult;
 use server_core::metadata::{
     BrokerState, Command, Image, METADATA_GROUP, MoveCause, OriginChange, Refusal, Software,

@@ -9,11 +9,11 @@
 
 use super::Cluster;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
-use futures::future::join_all;
 use raft::transport::RejectionCode;
 use raft::{Node, NodeId};
 use serde::{Deserialize, Serialize};
 use server_core::config::InitialMember;
+use server_core::fan_out::join_all;
 use server_core::metadata::fork::{Fork, Lineage, lineage};
 use server_core::metadata::{Image, METADATA_GROUP};
 use std::io;

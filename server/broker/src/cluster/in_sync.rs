@@ -6,11 +6,11 @@
 
 use super::{Cluster, GetStatus};
 use crate::routing::{Call, Leaders, NotServed, RetrySafety, Serve, Target, plain_messages};
-use futures::future::join_all;
 use parking_lot::Mutex;
 use protocol::levels::IN_SYNC_REPORTS_LEVEL;
 use raft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
+use server_core::fan_out::join_all;
 use server_core::metadata::{METADATA_GROUP, Placement};
 use server_core::tasks::boxed;
 use std::collections::BTreeMap;

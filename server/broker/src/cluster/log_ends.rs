@@ -3,8 +3,8 @@
 use super::Cluster;
 use super::calls::{GetReplicaEnds, ReplicaEnd};
 use crate::routing::{NotServed, Serve, Target};
-use futures::future::join_all;
 use raft::{Group, GroupId, NodeId};
+use server_core::fan_out::join_all;
 use server_core::metadata::METADATA_GROUP;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

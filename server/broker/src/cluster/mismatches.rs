@@ -6,10 +6,10 @@
 use super::Cluster;
 use super::listeners::{configured, counterpart};
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
-use futures::future::join_all;
 use protocol::api::{HealthProblemKind, HealthReport};
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
+use server_core::fan_out::join_all;
 use server_core::metadata::{Listeners, METADATA_GROUP};
 use server_core::tasks::boxed;
 use std::collections::{BTreeMap, BTreeSet};

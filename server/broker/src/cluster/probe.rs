@@ -6,9 +6,9 @@
 use super::Cluster;
 use super::calls::{GetStatus, Probe, ProbeResponse};
 use crate::routing::{NotServed, Serve, Target};
-use futures::future::join_all;
 use protocol::levels::PROBE_LEVEL;
 use raft::NodeId;
+use server_core::fan_out::join_all;
 use server_core::metadata::{Image, METADATA_GROUP};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

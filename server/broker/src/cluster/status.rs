@@ -5,11 +5,11 @@
 use super::calls::{GetStatus, GroupStatus, NodeStatus};
 use super::{Cluster, capacity};
 use crate::routing::{NotServed, Serve, Target};
-use futures::future::join_all;
 use protocol::TopicName;
 use protocol::api::{PartitionView, SettingView, TopicView};
 use raft::{Group, GroupId, NodeId, ReplicaProgress, Role};
 use server_core::error::Error;
+use server_core::fan_out::join_all;
 use server_core::metadata::settings::{Setting, TABLE};
 use server_core::metadata::{Image, METADATA_GROUP, Placement, Settings};
 use server_core::tasks::{blocking, boxed};

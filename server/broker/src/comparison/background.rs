@@ -13,10 +13,10 @@
 use super::session::{Effort, Session};
 use super::{Comparisons, is_leading};
 use crate::periodic::is_due;
-use futures::future::join_all;
 use raft::{Group, GroupId, Index, Member, Offset, Subject};
 use server_core::compaction::Goal;
 use server_core::config::{Config, LiveConfig};
+use server_core::fan_out::join_all;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;

@@ -4,9 +4,10 @@ use super::Comparisons;
 use super::calls::{ReplicaId, ShareDifferences};
 use super::replica::{BUSY, CATCHING_UP, store_differences};
 use crate::routing::{Call, NotServed, Serve, Target};
-use futures::future::{BoxFuture, FutureExt, join, join_all};
+use futures::future::{BoxFuture, join};
 use raft::{Group, Member, NodeId};
 use server_core::error::ErrorKind;
+use server_core::fan_out::join_all;
 use server_core::metadata::METADATA_GROUP;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -185,7 +186,7 @@ impl Comparisons {
             let replica = ReplicaId { group: group.id(), incarnation: member.incarnation };
             self.call_replica(member.node, call(replica), retry_until)
         });
-        join_all(calls).boxed()
+        join_all(calls)
     }
 
     async fn call_replica<C: Call>(

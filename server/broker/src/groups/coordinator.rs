@@ -27,6 +27,7 @@ use server_core::coordinator::{
     RetentionPolicy, Topics, TransactionsReader,
 };
 use server_core::error::{Error, ErrorKind};
+use server_core::fan_out::FanOut;
 use server_core::stages::{self, Stage, propose};
 use server_core::transaction::Gate;
 use std::io;
@@ -517,7 +518,7 @@ impl ConsumerGroups {
                 }
                 context.execute(&command).await
             })
-            .buffer_unordered(COMMANDS_IN_FLIGHT_MAX);
+            .as_completed(COMMANDS_IN_FLIGHT_MAX);
         let mut all_succeeded = true;
         while let Some(outcome) = outcome.next().await {
             if let Err(error) = outcome {

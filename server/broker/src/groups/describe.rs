@@ -20,6 +20,7 @@ use server_core::coordinator::{
     Groups, Member, MemberId, Offsets, Partitions, Subscription,
 };
 use server_core::error::{Error, ErrorKind};
+use server_core::fan_out::FanOut;
 use server_core::metadata::Image;
 use std::collections::BTreeMap;
 
@@ -304,11 +305,7 @@ impl ConsumerGroups {
             let counted = self.replicas.count_from(&tp, start).await;
             counted.ok().map(|counted| (tp, counted))
         });
-        lookups
-            .buffer_unordered(LOOKUPS_IN_FLIGHT_MAX)
-            .filter_map(std::future::ready)
-            .collect()
-            .await
+        lookups.as_completed(LOOKUPS_IN_FLIGHT_MAX).filter_map(std::future::ready).collect().await
     }
 }
 

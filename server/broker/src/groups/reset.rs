@@ -19,6 +19,7 @@ use protocol::api::{Isolation, ResetRow};
 use protocol::{PartitionId, TopicPartition};
 use server_core::coordinator::Committer;
 use server_core::error::Error;
+use server_core::fan_out::FanOut;
 use server_core::partition::{FetchFrom, Freshness};
 use server_core::tasks::boxed;
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,7 +54,7 @@ impl ConsumerGroups {
                     Ok::<_, Error>((tp, from, resolved))
                 }
             })
-            .buffered(LOOKUPS_IN_FLIGHT_MAX)
+            .in_order(LOOKUPS_IN_FLIGHT_MAX)
             .try_collect()
             .await?;
         if !reset.dry_run && !rows.is_empty() {

@@ -12,6 +12,7 @@ use raft::Offset;
 use server_core::coordinator::{
     Catalog, Command, GroupName, MemberId, OffsetCommit, Starts, Topics, starts,
 };
+use server_core::fan_out::FanOut;
 use server_core::partition::Freshness;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -82,7 +83,7 @@ impl CoordinatorContext<'_> {
                 let end = self.groups.stable_end(&tp).await?;
                 Some((tp, end))
             })
-            .buffer_unordered(LOOKUPS_IN_FLIGHT_MAX);
+            .as_completed(LOOKUPS_IN_FLIGHT_MAX);
         while let Some(end) = ends.next().await {
             start_offsets.extend(end);
         }

@@ -10,6 +10,7 @@ use crate::transactions::Transactions;
 use futures::StreamExt;
 use futures::stream;
 use raft::{GroupId, GroupSpec};
+use server_core::fan_out::FanOut;
 use server_core::metadata::Image;
 use server_core::metadata::reconcile::{LocalReplicaState, Plan};
 use server_core::metadata::settings::Tuning;
@@ -79,10 +80,10 @@ impl Reconciler {
             // them first.
             (!has_old_files || self.remove(spec.id).await) && self.open(spec, image).await
         });
-        let opened = stream::iter(opening).buffer_unordered(GROUPS_IN_FLIGHT_MAX);
+        let opened = stream::iter(opening).as_completed(GROUPS_IN_FLIGHT_MAX);
         let opened = opened.fold(true, |all, opened| async move { all && opened }).await;
         let removing = plan.remove.into_iter().map(|group| self.remove(group));
-        let removed = stream::iter(removing).buffer_unordered(GROUPS_IN_FLIGHT_MAX);
+        let removed = stream::iter(removing).as_completed(GROUPS_IN_FLIGHT_MAX);
         removed.fold(opened, |all, removed| async move { all && removed }).await
     }
 

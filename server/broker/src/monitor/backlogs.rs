@@ -7,6 +7,7 @@ use crate::replicas::{OLDEST_STARTS_MAX, Replicas, TimedRecord};
 use futures::{StreamExt, stream};
 use protocol::TopicPartition;
 use raft::GroupId;
+use server_core::fan_out::FanOut;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::time::Duration;
@@ -95,7 +96,7 @@ impl Backlogs {
         let measured: Vec<Measurement> = stream::iter(self.plan(wanted, now_ms))
             .take_while(|_| ready(Instant::now() < round_end))
             .map(|measurement| measurement.run(replicas, now_ms))
-            .buffer_unordered(MEASUREMENTS_IN_FLIGHT_MAX)
+            .as_completed(MEASUREMENTS_IN_FLIGHT_MAX)
             .collect()
             .await;
         let waiting_since = Instant::now();

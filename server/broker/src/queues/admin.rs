@@ -11,6 +11,7 @@ use protocol::{PartitionId, TopicName, TopicPartition};
 use server_core::config::share_defaults;
 use server_core::coordinator::GroupName;
 use server_core::error::{Error, ErrorKind};
+use server_core::fan_out::FanOut;
 use server_core::metadata::{Image, Queue};
 use server_core::partition::{FetchFrom, Freshness};
 use server_core::queue::{InitialOffset, QueueSettings, SettingChanges, names};
@@ -65,7 +66,7 @@ impl Queues {
             Box::pin(self.resolve(&at, from)).await.map(|offset| (at, offset))
         });
         let offsets: BTreeMap<TopicPartition, u64> =
-            lookups.buffer_unordered(CALLS_IN_FLIGHT_MAX).try_collect().await?;
+            lookups.as_completed(CALLS_IN_FLIGHT_MAX).try_collect().await?;
         let reset = offsets.iter().map(|(at, offset)| (at.clone(), FetchFrom::Offset(*offset)));
         let edit = QueueEdit { reset: reset.collect(), ..QueueEdit::default() };
         let lost = Box::pin(self.at_risk_below(offsets, Some(name.as_str()))).await?;
@@ -219,7 +220,7 @@ impl Queues {
     ) -> Result<QueueOffsets, Error> {
         let lookups = stream::iter(positions)
             .map(|(at, from)| async move { (Box::pin(self.resolve(&at, from)).await, at) });
-        let mut lookups = lookups.buffer_unordered(CALLS_IN_FLIGHT_MAX);
+        let mut lookups = lookups.as_completed(CALLS_IN_FLIGHT_MAX);
         let mut offsets = QueueOffsets::new();
         while let Some((offset, at)) = lookups.next().await {
             offsets.entry(image.topic(&at.topic)?.id).or_default().insert(at.partition.0, offset?);

@@ -8,6 +8,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use protocol::api::{DeadRecord, QUEUE_RECORDS_MAX};
 use protocol::{PartitionId, TopicPartition};
 use server_core::error::Error;
+use server_core::fan_out::FanOut;
 use server_core::metadata::Queue;
 use server_core::tasks::boxed;
 use tokio::time::Instant;
@@ -47,7 +48,7 @@ impl Queues {
             let call = ListDead { queue: queue.name.clone(), from, max: max + 1 };
             Box::pin(self.router.route(self, &target, call, deadline)).await
         });
-        let mut lists = lists.buffered(LISTS_IN_FLIGHT_MAX);
+        let mut lists = lists.in_order(LISTS_IN_FLIGHT_MAX);
         let mut records = Vec::new();
         while records.len() <= max
             && let Some(list) = lists.try_next().await?

@@ -5,12 +5,12 @@ use super::calls::{GetQueueDetails, GetQueueStats, PartitionDetails, QueueStats}
 use super::leader::{QueueLeader, RecordTimes};
 use super::{Queues, placements};
 use crate::routing::{NotServed, Serve, Target};
-use futures::future::join_all;
 use futures::{StreamExt, stream};
 use protocol::api::{ProgressStatus, QueuePartitionView, QueueSummary, QueueTiming, QueueView};
 use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
 use raft::NodeId;
 use server_core::error::Error;
+use server_core::fan_out::join_all;
 use server_core::metadata::{Image, Queue};
 use server_core::tasks::boxed;
 use std::cmp::Reverse;

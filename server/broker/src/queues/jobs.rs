@@ -13,6 +13,7 @@ use protocol::levels::JOB_CONTROL_LEVEL;
 use protocol::partitioner::murmur2;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use server_core::error::{Error, ErrorKind};
+use server_core::fan_out::FanOut;
 use server_core::metadata::{Origin, Queue};
 use server_core::queue::{Arrival, Mark, Slot};
 use server_core::tasks::boxed;
@@ -60,7 +61,7 @@ impl Queues {
             let call = ListJobs { queue: queue.name.clone(), key, from, max: max + 1 };
             Box::pin(self.router.route(self, &target, call, deadline)).await
         });
-        let mut lists = lists.buffer_unordered(CALLS_IN_FLIGHT_MAX);
+        let mut lists = lists.as_completed(CALLS_IN_FLIGHT_MAX);
         let mut jobs: Vec<ScheduledJob> = Vec::new();
         while let Some(list) = lists.try_next().await? {
             jobs.extend(list);
@@ -130,7 +131,7 @@ impl Queues {
                 (at, Box::pin(self.router.route(self, &target, call, deadline)).await)
             });
         let replies: BTreeMap<TopicPartition, Result<_, Error>> =
-            replies.buffer_unordered(CALLS_IN_FLIGHT_MAX).collect().await;
+            replies.as_completed(CALLS_IN_FLIGHT_MAX).collect().await;
         if replies.values().all(Result::is_err)
             && let Some(error) = replies
                 .values()

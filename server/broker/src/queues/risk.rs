@@ -6,12 +6,12 @@ use super::calls::{CountAtRisk, GetSchedules, Removal, ScheduleStatus};
 use super::leader::QueueLeader;
 use super::settle::CALLS_IN_FLIGHT_MAX;
 use crate::routing::{NotServed, Serve, Target};
-use futures::future::join_all;
 use futures::{StreamExt, stream};
 use protocol::api::JobsAtRisk;
 use protocol::levels::{JOB_CONTROL_LEVEL, QUEUE_EXTENSIONS_LEVEL};
 use protocol::{PartitionId, TopicName, TopicPartition};
 use server_core::error::{Error, ErrorKind};
+use server_core::fan_out::{FanOut, join_all};
 use server_core::partition::FetchFrom;
 use server_core::queue::SCHEDULE_MS_MAX;
 use server_core::retention::{Extent, Removals, Retention};
@@ -217,7 +217,7 @@ impl Queues {
             let count = Box::pin(self.router.route(self, &target, call, deadline)).await;
             count.unwrap_or(JobsAtRisk::unknown())
         });
-        let counts: Vec<_> = counts.buffer_unordered(CALLS_IN_FLIGHT_MAX).collect().await;
+        let counts: Vec<_> = counts.as_completed(CALLS_IN_FLIGHT_MAX).collect().await;
         Ok(counts.into_iter().sum())
     }
 

@@ -17,6 +17,7 @@ use protocol::{PartitionId, TopicName};
 use raft::{NotAppended, Offset, Outcome};
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
+use server_core::fan_out::FanOut;
 use server_core::metadata::Origin;
 use server_core::partition::{Freshness, LogEnds, Partition, PartitionRead, ReadView};
 use server_core::tasks::boxed;
@@ -180,7 +181,7 @@ impl Replicas {
                 tracing::debug!(partition = target.name, %error, "cannot abort copied transactions");
             }
         });
-        aborts.buffer_unordered(ABORTS_IN_FLIGHT_MAX).collect::<()>().await;
+        aborts.as_completed(ABORTS_IN_FLIGHT_MAX).collect::<()>().await;
     }
 
     /// Aborts the unfinished copied transactions of a partition that this node leads.

@@ -3,13 +3,13 @@
 
 use super::Replicas;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
-use futures::future::join_all;
 use futures::{StreamExt, stream};
 use protocol::TopicName;
 use protocol::api::HeldPartition;
 use protocol::levels::{COPIED_TRANSACTIONS_LEVEL, TRANSACTIONS_LEVEL};
 use raft::{GroupId, NodeId, Role};
 use serde::{Deserialize, Serialize};
+use server_core::fan_out::{FanOut, join_all};
 use server_core::metadata::{Image, METADATA_GROUP, Placement};
 use server_core::partition::Freshness;
 use server_core::tasks::boxed;
@@ -106,7 +106,7 @@ impl Replicas {
             let held = stable.last_stable_offset..stable.ends.high_watermark;
             (!held.is_empty()).then(|| HeldPartition::new(topic.to_string(), partition.0, held))
         });
-        let found: Vec<_> = lookups.buffer_unordered(LOOKUPS_IN_FLIGHT_MAX).collect().await;
+        let found: Vec<_> = lookups.as_completed(LOOKUPS_IN_FLIGHT_MAX).collect().await;
         found.into_iter().flatten().collect()
     }
 

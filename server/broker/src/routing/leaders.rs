@@ -7,11 +7,12 @@
 
 use super::{Call, NotServed, RetrySafety, Router, Serve, Target, plain_messages};
 use futures::StreamExt;
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use raft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
+use server_core::fan_out::join_all;
 use server_core::metadata::{METADATA_GROUP, Placement};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;

@@ -7,6 +7,7 @@ use futures::{StreamExt, stream};
 use protocol::TopicName;
 use protocol::api::RecoveryView;
 use serde::{Deserialize, Serialize};
+use server_core::fan_out::FanOut;
 use server_core::metadata::Image;
 use server_core::tasks::boxed;
 use server_core::tier::{OBJECTS_MAX, ObjectError, ObjectName, manifest_directory};
@@ -53,7 +54,7 @@ impl Tiering {
                 let stored_end_offset = end.as_ref().ok().copied();
                 StoredPartition { name, survivor_end_offset, stored_end_offset, error: end.err() }
             });
-        let mut stored: Vec<_> = reads.buffered(CONCURRENT_PARTITIONS_MAX).collect().await;
+        let mut stored: Vec<_> = reads.in_order(CONCURRENT_PARTITIONS_MAX).collect().await;
         stored.retain(|it| {
             it.stored_end_offset.is_none_or(|end| end > it.survivor_end_offset.unwrap_or(0))
         });

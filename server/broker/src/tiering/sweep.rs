@@ -11,6 +11,7 @@ use super::error::TieringError;
 use futures::{StreamExt, stream};
 use raft::GroupId;
 use server_core::config::Config;
+use server_core::fan_out::FanOut;
 use server_core::partition::Partition;
 use server_core::tier::{Object, ObjectError, ObjectName, Tier};
 use std::collections::{BTreeMap, BTreeSet};
@@ -161,7 +162,7 @@ impl Tiering {
             tracing::debug!(path, "deleted an object");
             Ok::<_, ObjectError>(bytes)
         });
-        let mut deletes = deletes.buffer_unordered(CONCURRENT_DELETES_MAX);
+        let mut deletes = deletes.as_completed(CONCURRENT_DELETES_MAX);
         let (mut objects, mut bytes, mut has_failed) = (0, 0, false);
         while !has_failed && let Some(deleted) = deletes.next().await {
             objects += u64::from(deleted.is_ok());

@@ -16,6 +16,7 @@ use protocol::api::{
 use serde::Deserialize;
 use server_core::coordinator::GroupName;
 use server_core::error::{Error, ErrorKind};
+use server_core::fan_out::FanOut;
 use server_core::metadata::Image;
 use server_core::security::{Operation, ResourceKind};
 use std::collections::{BTreeMap, BTreeSet};
@@ -98,7 +99,7 @@ pub(super) async fn import(
         let error = import.await.err()?;
         Some(RefusedGroup { group, error_code: error.row().code, message: error.message })
     });
-    let rejected = imports.buffer_unordered(CONCURRENT_GROUPS_MAX).filter_map(std::future::ready);
+    let rejected = imports.as_completed(CONCURRENT_GROUPS_MAX).filter_map(std::future::ready);
     Ok(Json(OffsetsImported { refused: rejected.collect().await }))
 }
 

@@ -12,6 +12,7 @@ use protocol::{PartitionId, TopicPartition};
 use serde::Deserialize;
 use server_broker::FetchFrom;
 use server_core::error::{Error, ErrorKind};
+use server_core::fan_out::FanOut;
 use std::collections::BTreeMap;
 
 /// The maximum number of partitions that one request counts concurrently.
@@ -55,7 +56,7 @@ pub(super) async fn counts(
         count(&state, TopicPartition::new(topic.clone(), PartitionId(partition)), start)
     });
     let mut response = RecordCounts::default();
-    response.partitions = counts.buffered(COUNTS_IN_FLIGHT_MAX).try_collect().await?;
+    response.partitions = counts.in_order(COUNTS_IN_FLIGHT_MAX).try_collect().await?;
     Ok(Json(response))
 }
 

@@ -14,6 +14,7 @@ use protocol::levels::COPIED_TRANSACTIONS_LEVEL;
 use serde::{Deserialize, Serialize};
 use server_broker::LoginPolicy;
 use server_core::error::Error;
+use server_core::fan_out::FanOut;
 use server_core::security::{Operation, ResourceKind};
 use server_core::transaction::TransactionalId;
 
@@ -116,5 +117,5 @@ async fn may_be_committing(state: &HttpState, ids: Vec<TransactionalId>) -> bool
         let view = Box::pin(state.broker.transactions().describe(&id)).await;
         view.map_or(true, |view| view.summary.state == TransactionState::Committing)
     });
-    checks.buffer_unordered(CHECKS_IN_FLIGHT_MAX).any(std::future::ready).await
+    checks.as_completed(CHECKS_IN_FLIGHT_MAX).any(std::future::ready).await
 }

@@ -17,6 +17,7 @@ use protocol::kafka::{ErrorCode, Nullable};
 use raft::NodeId;
 use server_broker::{NewTopic, Requester};
 use server_core::error::ErrorKind;
+use server_core::fan_out::FanOut;
 use server_core::security::{Operation, ResourceKind};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -253,7 +254,7 @@ pub(crate) async fn describe_partitions(
     let mut response = partitions::Response::default();
     let mut remaining = limit;
     let mut described =
-        stream::iter(names).map(|name| describe_topic(client, name)).buffered(DESCRIBE_CONCURRENCY);
+        stream::iter(names).map(|name| describe_topic(client, name)).in_order(DESCRIBE_CONCURRENCY);
     while let Some(mut topic) = described.next().await {
         let name = topic.name.clone().unwrap_or_default();
         if let Some(cursor) = cursor.as_ref().filter(|cursor| cursor.topic_name == name) {

@@ -2,7 +2,6 @@
 
 use crate::state::Client;
 use crate::{errors, lookup};
-use futures::future::join_all;
 use futures::stream::{self, StreamExt};
 use protocol::TopicName;
 use protocol::kafka::create_topics::CreatableTopic;
@@ -10,6 +9,7 @@ use protocol::kafka::{ErrorCode, create_partitions, create_topics, delete_topics
 use raft::NodeId;
 use server_broker::{Created, NewTopic, ReplicaAssignment, Requester};
 use server_core::error::{Error, ErrorKind};
+use server_core::fan_out::{FanOut, join_all};
 use server_core::security::quota::QuotaKind;
 use server_core::security::{Operation, ResourceKind, UserName};
 use std::collections::BTreeSet;
@@ -84,7 +84,7 @@ pub(crate) async fn create(
         }
     };
     // Each creation waits for leader elections, so several run concurrently.
-    let topics = stream::iter(topics).map(create).buffered(CREATE_CONCURRENCY).collect().await;
+    let topics = stream::iter(topics).map(create).in_order(CREATE_CONCURRENCY).collect().await;
     let throttle_time_ms = client.charge(QuotaKind::Mutations, 0);
     create_topics::Response { topics, throttle_time_ms }
 }

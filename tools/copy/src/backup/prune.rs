@@ -7,6 +7,7 @@ use crate::transfer::remote::CONCURRENT_REQUESTS_MAX;
 use bucket::Storage;
 use futures::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
+use server_core::fan_out::FanOut;
 use std::collections::BTreeSet;
 
 /// Files younger than this are kept if a backup that is still running may have written them.
@@ -78,6 +79,6 @@ pub(super) async fn prune(
         (is_released || file.modified_ms < cutoff_ms) && !referenced.contains(path)
     });
     let removals = stream::iter(files.keys()).map(|path| storage.remove(path));
-    removals.buffer_unordered(CONCURRENT_REQUESTS_MAX).try_collect::<()>().await?;
+    removals.as_completed(CONCURRENT_REQUESTS_MAX).try_collect::<()>().await?;
     Ok(removed)
 }

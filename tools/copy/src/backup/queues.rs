@@ -8,6 +8,7 @@ use crate::transfer::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::{StreamExt, stream};
+use server_core::fan_out::FanOut;
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
@@ -45,7 +46,7 @@ pub(super) async fn export(
             })
         });
     let mut results: Vec<_> =
-        exports.buffered(CONCURRENT_REQUESTS_MAX).filter_map(std::future::ready).collect().await;
+        exports.in_order(CONCURRENT_REQUESTS_MAX).filter_map(std::future::ready).collect().await;
     if cluster.supports_queue_progress() {
         let missing = queues.without_progress().filter(|key| is_selected(&key.topic));
         results.extend(missing.map(|key| Err(key.unavailable())));

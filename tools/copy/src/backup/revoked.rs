@@ -8,6 +8,7 @@ use bucket::Storage;
 use client::Call;
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::path::segment;
+use server_core::fan_out::FanOut;
 use std::collections::BTreeMap;
 
 /// Describes the topics, groups and queues of the last complete backup with the same selection that
@@ -35,7 +36,7 @@ pub(super) async fn find(
         });
         Ok::<_, Error>(omission)
     });
-    let omissions: Vec<_> = checks.buffered(CONCURRENT_REQUESTS_MAX).try_collect().await?;
+    let omissions: Vec<_> = checks.in_order(CONCURRENT_REQUESTS_MAX).try_collect().await?;
     Ok(omissions.into_iter().flatten().collect())
 }
 

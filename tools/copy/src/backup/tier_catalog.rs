@@ -8,6 +8,7 @@ use crate::error::{Error, ErrorKind};
 use crate::text::first_names;
 use bucket::Storage;
 use futures::{StreamExt, TryStreamExt, stream};
+use server_core::fan_out::FanOut;
 use server_core::metadata::Settings;
 use server_core::tier::{
     DELETED_FILE, MANIFESTS_DIR, Manifest, ManifestListing, Object, abandoned_file,
@@ -213,7 +214,7 @@ async fn read_partitions(
     let reads = stream::iter(numbers).map(|number| async move {
         Ok::<_, Error>((number, read_partition(storage, &format!("{root}/{number}")).await?))
     });
-    reads.buffer_unordered(CONCURRENT_READS_MAX).try_collect().await
+    reads.as_completed(CONCURRENT_READS_MAX).try_collect().await
 }
 
 async fn read_partition(storage: &Storage, directory: &str) -> Result<PartitionHistories, Error> {

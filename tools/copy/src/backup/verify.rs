@@ -14,6 +14,7 @@ use bucket::Storage;
 use client::TopicName;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
+use server_core::fan_out::FanOut;
 use server_core::tier::Object;
 use uuid::Uuid;
 
@@ -234,7 +235,7 @@ pub(super) async fn check_files(
     let checks = stream::iter(files).map(|(log, file)| async move {
         log.check(file, until).await.map(|checked| (checked, file.bytes))
     });
-    let checked = checks.buffered(CONCURRENT_FILES_MAX).map_ok(|(checked, bytes)| {
+    let checked = checks.in_order(CONCURRENT_FILES_MAX).map_ok(|(checked, bytes)| {
         checked_bytes += bytes;
         display.set_message(format!("checked {} of {}", Size(checked_bytes), Size(total_bytes)));
         visit(checked);

@@ -8,6 +8,7 @@ use crate::transfer::offsets::Offsets;
 use crate::transfer::remote::CONCURRENT_REQUESTS_MAX;
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::kafka::{ErrorCode, Request, find_coordinator, list_groups, offset_fetch};
+use server_core::fan_out::FanOut;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use uuid::Uuid;
@@ -72,7 +73,7 @@ impl KafkaCluster {
             let groups = response.groups.into_iter().map(|listed| Group::new(listed, broker));
             Ok::<Vec<Group>, Error>(groups.collect())
         });
-        let mut groups = lists.buffered(CONCURRENT_REQUESTS_MAX).try_concat().await?;
+        let mut groups = lists.in_order(CONCURRENT_REQUESTS_MAX).try_concat().await?;
         groups.retain(|group| {
             !self.excluded_groups.as_ref().is_some_and(|it| it.matches(&group.name))
         });
@@ -125,7 +126,7 @@ impl KafkaCluster {
             let response = self.call_coordinator(&group, 2..=7, &request, |it| it.error_code).await;
             (group, response)
         });
-        let mut responses = responses.buffered(CONCURRENT_REQUESTS_MAX);
+        let mut responses = responses.in_order(CONCURRENT_REQUESTS_MAX);
         let mut result = GroupOffsets::default();
         while let Some((group, response)) = responses.next().await {
             let topics = match response {

@@ -7,6 +7,7 @@ use crate::error::Error;
 use crate::transfer::remote::CONCURRENT_REQUESTS_MAX;
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::kafka::{consumer, consumer_group_describe, describe_groups, share_group_describe};
+use server_core::fan_out::FanOut;
 use server_core::registry;
 use std::collections::BTreeSet;
 
@@ -42,7 +43,7 @@ impl KafkaCluster {
                 }
             });
             let mut groups: Vec<ActiveGroup> =
-                described.buffered(CONCURRENT_REQUESTS_MAX).try_collect().await?;
+                described.in_order(CONCURRENT_REQUESTS_MAX).try_collect().await?;
             groups.retain(|group| !group.members.is_empty() || group.has_unknown_topics);
             Ok(groups)
         })

@@ -2,10 +2,10 @@
 //! and not their client ids.
 
 use super::cluster::KafkaCluster;
-use futures::future::join_all;
 use jiff::Timestamp;
 use protocol::kafka::describe_producers::{self, ProducerState};
 use protocol::kafka::list_transactions::{self, TransactionState};
+use server_core::fan_out::join_all;
 use uuid::Uuid;
 
 /// The maximum number of producers that are named.

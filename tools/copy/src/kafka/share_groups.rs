@@ -12,6 +12,7 @@ use futures::{StreamExt, stream};
 use protocol::kafka::describe_share_group_offsets::{
     Request, RequestGroup, Response, ResponseTopic,
 };
+use server_core::fan_out::FanOut;
 use server_core::queue::names;
 use std::collections::BTreeMap;
 use uuid::Uuid;
@@ -44,7 +45,7 @@ impl KafkaCluster {
                 let read = self.read_share_group(&group, topics).await;
                 (group, read)
             });
-            let mut reads = reads.buffered(CONCURRENT_REQUESTS_MAX);
+            let mut reads = reads.in_order(CONCURRENT_REQUESTS_MAX);
             let mut result = ShareGroups::default();
             while let Some((group, read)) = reads.next().await {
                 match read {

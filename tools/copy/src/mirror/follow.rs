@@ -26,6 +26,7 @@ use client::Backoff;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, stream};
 use protocol::api::{CopyState, InventoryTopic};
+use server_core::fan_out::join_all;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -427,6 +428,6 @@ async fn discover_brokers(mirror: &Mirror<'_>) -> Infallible {
     loop {
         sleep(DISCOVERY_INTERVAL).await;
         let clusters = mirror.source.ottla().into_iter().chain([mirror.session.target()]);
-        drop(futures::future::join_all(clusters.map(|it| it.client().discover())).await);
+        drop(join_all(clusters.map(|it| it.client().discover())).await);
     }
 }

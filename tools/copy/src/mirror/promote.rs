@@ -24,6 +24,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use protocol::api::{MirrorState, MirrorView};
 use protocol::guard::Verdict;
 use serde::Serialize;
+use server_core::fan_out::FanOut;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::{Instant, sleep};
 
@@ -469,7 +470,7 @@ async fn check_stable(source: &RemoteCluster, topics: &HighWatermarks) -> Result
         Err(Error::new(ErrorKind::Conflict, message)
             .hint("wait until it ends, or end it with `ottla transaction abort` in the source"))
     });
-    checks.buffered(CONCURRENT_REQUESTS_MAX).try_collect().await
+    checks.in_order(CONCURRENT_REQUESTS_MAX).try_collect().await
 }
 
 async fn high_watermarks(

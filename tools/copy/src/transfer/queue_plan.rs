@@ -31,6 +31,7 @@ use client::queue::{QueueOffset, QueueSpec};
 use futures::{StreamExt, stream};
 use protocol::api::{ProgressStatus, QueuePartitionView, QueueView};
 use protocol::levels::{QUEUE_EXTENSIONS_LEVEL, QUEUES_LEVEL};
+use server_core::fan_out::FanOut;
 use server_core::queue::{SettingChanges, names};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -425,7 +426,7 @@ impl QueuePlan {
         });
         errors.extend(
             copies
-                .buffer_unordered(CONCURRENT_REQUESTS_MAX)
+                .as_completed(CONCURRENT_REQUESTS_MAX)
                 .collect::<Vec<_>>()
                 .await
                 .into_iter()

@@ -10,6 +10,7 @@ use crate::error::Error;
 use client::Backoff;
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::api::{QueuePartitionView, QueueView};
+use server_core::fan_out::FanOut;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -167,7 +168,7 @@ async fn all_statuses(
     let statuses = stream::iter(queues)
         .map(|queue| async move { queue_progress::statuses(remote, &queue).await });
     statuses
-        .buffer_unordered(CONCURRENT_REQUESTS_MAX)
+        .as_completed(CONCURRENT_REQUESTS_MAX)
         .map_ok(Vec::from_iter)
         .try_concat()
         .await
@@ -188,7 +189,7 @@ pub(crate) async fn describe_all(
 ) -> Result<BTreeMap<String, QueueView>, client::Error> {
     let deadline = Instant::now() + LEADER_WAIT;
     let views = stream::iter(names).map(|name| describe(remote, name, deadline));
-    let views: Vec<_> = views.buffer_unordered(CONCURRENT_REQUESTS_MAX).try_collect().await?;
+    let views: Vec<_> = views.as_completed(CONCURRENT_REQUESTS_MAX).try_collect().await?;
     Ok(views.into_iter().flatten().map(|view| (view.summary.name.clone(), view)).collect())
 }
 

@@ -21,6 +21,7 @@ use protocol::levels::{
 };
 use reqwest::Method;
 use serde::Deserialize;
+use server_core::fan_out::FanOut;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
@@ -240,7 +241,7 @@ impl RemoteCluster {
                 view => view.map(|view| Some(inventory_topic(view))),
             }
         });
-        let topics: Vec<_> = described.buffered(CONCURRENT_REQUESTS_MAX).try_collect().await?;
+        let topics: Vec<_> = described.in_order(CONCURRENT_REQUESTS_MAX).try_collect().await?;
         // Assume that the cluster is secured if the client has credentials. With a client
         // certificate, the user name is unknown and left empty.
         let security = self.client.security();

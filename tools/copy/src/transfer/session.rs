@@ -11,6 +11,7 @@ use protocol::api::{
     Claim, ClaimTarget, CopyHeartbeat, CopyKind, EpochStart, EpochsUpdate, MirrorReport,
 };
 use reqwest::Method;
+use server_core::fan_out::FanOut;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -216,7 +217,7 @@ impl<'a> Session<'a> {
                 Err(Error::new(ErrorKind::Conflict, message).hint("run the command again"))
             },
         );
-        checks.buffer_unordered(CONCURRENT_REQUESTS_MAX).try_collect().await
+        checks.as_completed(CONCURRENT_REQUESTS_MAX).try_collect().await
     }
 
     /// Records the source's epochs for a partition, before records of these epochs are appended.

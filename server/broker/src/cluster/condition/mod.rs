@@ -11,7 +11,7 @@ use super::Cluster;
 use super::calls::Probe;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use disk_probe::DiskProbe;
-use futures::future::{join, join_all};
+use futures::future::join;
 use impairment::{
     DISK_SLOW, DISK_STALLED, DelayWindow, Delays, Impairment, SAMPLE_INTERVAL, assess,
 };
@@ -20,6 +20,7 @@ use protocol::api::{HealthProblemKind, HealthReport};
 use protocol::levels::{CONDITIONS_LEVEL, PROBE_LEVEL};
 use raft::{NodeId, Unfit};
 use serde::{Deserialize, Serialize};
+use server_core::fan_out::join_all;
 use server_core::metadata::METADATA_GROUP;
 use std::collections::BTreeMap;
 use std::sync::Arc;
