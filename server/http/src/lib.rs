@@ -129,10 +129,8 @@ fn serve_endpoint(
 }
 
 /// Returns the OpenAPI description that `/openapi.json` serves.
-// Inlined, so that only a crate that calls it compiles utoipa's large deserializer.
-#[inline]
-pub fn description() -> utoipa::openapi::OpenApi {
-    serde_json::from_value(openapi::deserializable()).expect("a test parses the stored description")
+pub fn description() -> serde_json::Value {
+    serde_json::from_str(openapi::STORED).expect("a test parses the stored description")
 }
 
 fn all_routes() -> Routes {

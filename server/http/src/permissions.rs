@@ -333,7 +333,7 @@ mod tests {
 
     #[test]
     fn every_route_declares_and_documents_its_required_permission() {
-        let description = serde_json::to_value(crate::description()).unwrap();
+        let description = crate::description();
         for (route, item) in description["paths"].as_object().unwrap() {
             for method in item.as_object().unwrap().keys() {
                 let Ok(method) = method.to_uppercase().parse::<Method>() else { continue };

@@ -141,7 +141,7 @@ async fn a_cross_origin_request_cannot_change_state() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_get_that_advances_a_consumer_is_treated_as_state_changing() {
-    let openapi = serde_json::to_value(server_http::description()).unwrap();
+    let openapi = server_http::description();
     let reads_records = |path: &&String| {
         path.ends_with("/records") && (path.contains("/groups/") || path.contains("/consumers/"))
     };

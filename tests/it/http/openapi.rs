@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 fn openapi() -> Value {
-    serde_json::to_value(server_http::description()).unwrap()
+    server_http::description()
 }
 
 /// Returns every operation as (method, path, operation object).

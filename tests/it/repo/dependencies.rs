@@ -95,27 +95,31 @@ fn only_the_platform_layers_use_proc_and_sys() {
     );
 }
 
-#[test]
-fn the_client_does_not_depend_on_the_server() {
+/// Returns the names of the packages that are linked into `package`.
+fn dependencies_of(package: &str) -> Vec<String> {
     let tree = Command::new(env!("CARGO"))
-        .args(["tree", "--package", "client", "--edges", "normal", "--prefix", "none", "--offline"])
+        .args(["tree", "--package", package, "--edges", "normal", "--prefix", "none", "--offline"])
         .current_dir(root())
         .output()
         .unwrap();
     assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
     let tree = String::from_utf8(tree.stdout).unwrap();
     assert!(tree.contains("reqwest"), "unexpected dependency tree: {tree}");
-    let violations: Vec<String> = tree
-        .lines()
-        .filter(|line| {
-            let package = line.split(' ').next().unwrap_or_default();
-            let server = [
-                "axum", "ottla", "openraft", "planted", "raft", "server", "sled", "storage",
-                "utoipa",
-            ];
-            server.contains(&package)
-        })
-        .map(str::to_owned)
-        .collect();
+    tree.lines().filter_map(|line| line.split(' ').next()).map(str::to_owned).collect()
+}
+
+#[test]
+fn the_client_does_not_depend_on_the_server() {
+    let server =
+        ["axum", "ottla", "openraft", "planted", "raft", "server", "sled", "storage", "utoipa"];
+    let mut violations = dependencies_of("client");
+    violations.retain(|package| server.contains(&package.as_str()));
     assert_no_violations(&violations, "the client depends on a part of the server");
+}
+
+#[test]
+fn an_installation_does_not_compile_the_openapi_generator() {
+    let mut violations = dependencies_of("ottla");
+    violations.retain(|package| package.starts_with("utoipa"));
+    assert_no_violations(&violations, "only the feature `openapi` may need utoipa");
 }

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 /// Where a member starts in a partition that has no committed offset, or whose committed offset is
 /// out of range.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum OffsetReset {
     /// Start at the log start offset.

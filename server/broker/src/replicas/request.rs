@@ -8,7 +8,6 @@ use server_core::metadata::Settings;
 use server_core::partition::{FetchFrom, Freshness};
 use std::time::Duration;
 use tokio::time::Instant;
-use utoipa::ToSchema;
 
 /// A produce request for one partition.
 #[derive(Debug, Clone)]
@@ -43,7 +42,8 @@ pub struct Produced {
 }
 
 /// The durability that an acknowledgement guarantees.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Durability {
     /// The records were flushed to disk on a majority of the replicas.

@@ -11,13 +11,13 @@ use server_core::fan_out::FanOut;
 use server_core::metadata::Image;
 use server_core::tasks::boxed;
 use server_core::tier::{OBJECTS_MAX, ObjectError, ObjectName, manifest_directory};
-use utoipa::ToSchema;
 use uuid::Uuid;
 
 const CONCURRENT_PARTITIONS_MAX: usize = 16;
 
 /// A tiered partition of which the location may have records that no surviving replica has.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct StoredPartition {
     /// The name of the partition, such as `orders-3`.
     pub name: String,

@@ -5,7 +5,6 @@ use schema::Format;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
-use utoipa::ToSchema;
 use uuid::Uuid;
 
 /// A hash that is equal for schemas that differ only in spelling. It is never stored, so a release
@@ -23,7 +22,8 @@ pub enum SchemaType {
 }
 
 /// A version of a subject that a schema depends on.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SchemaReference {
     /// The name of an Avro type, the path of a Protobuf import, or the `$ref` of a JSON Schema.
     pub name: String,

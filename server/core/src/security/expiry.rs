@@ -4,14 +4,14 @@ use super::folder::{AUTHORITY, CERTIFICATE, PUBLIC_CERTIFICATE};
 use super::x509::Certificate;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// The remaining validity, in days, below which a certificate should be renewed.
 const WARNING_DAYS: i64 = 30;
 const DAY_SECONDS: i64 = 86_400;
 
 /// The end of one certificate's validity.
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct CertificateExpiry {
     /// A description of the certificate.
     pub certificate: String,

@@ -7,7 +7,6 @@ use crate::error::{Error, ErrorKind};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
-use utoipa::ToSchema;
 
 /// The name of a default quota, which applies to every client that has no quota of its own.
 pub const DEFAULT_ENTITY: &str = "*";
@@ -35,13 +34,12 @@ pub enum QuotaKind {
 
 /// The entity that a quota applies to: a user, a client id, both, or an IP address. `*` is the
 /// default for every entity that has no quota of its own.
-#[derive(
-    Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema,
-)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(default)]
 pub struct QuotaOwner {
     /// The user that the quota applies to.
-    #[schema(example = "alice")]
+    #[cfg_attr(feature = "openapi", schema(example = "alice"))]
     pub user: Option<String>,
     /// The Kafka client id. Clients choose it freely, so it is not authenticated.
     pub client_id: Option<String>,
@@ -50,11 +48,12 @@ pub struct QuotaOwner {
 }
 
 /// The rate limits of a client. Each node enforces them separately.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(default)]
 pub struct Quota {
     /// The maximum produce rate, in bytes per second.
-    #[schema(example = 10_485_760)]
+    #[cfg_attr(feature = "openapi", schema(example = 10_485_760))]
     pub produce_bytes_per_second: Option<u64>,
     /// The maximum fetch rate, in bytes per second.
     pub fetch_bytes_per_second: Option<u64>,

@@ -6,7 +6,6 @@ use crate::error::{Error, ErrorKind};
 use protocol::TopicName;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use utoipa::ToSchema;
 
 /// The principal that matches every user.
 const WILDCARD_PRINCIPAL: &str = "User:*";
@@ -20,7 +19,8 @@ const TEXT_BYTES_MAX: usize = 512;
 macro_rules! numbered {
     ($(#[$doc:meta])* $name:ident { $($(#[$each:meta])* $variant:ident = $number:literal,)* }) => {
         $(#[$doc])*
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
         #[derive(clap::ValueEnum)]
         #[serde(rename_all = "kebab-case")]
         pub enum $name { $($(#[$each])* $variant,)* }
@@ -144,15 +144,16 @@ numbered! {
 }
 
 /// An ACL, which allows or denies an operation on a resource.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Rule {
     /// The principal: `User:alice`, `Role:support` for all users with that role, or `User:*` for
     /// all users.
-    #[schema(example = "User:alice")]
+    #[cfg_attr(feature = "openapi", schema(example = "User:alice"))]
     pub principal: String,
     /// The client's IP address, a network such as `10.1.0.0/16`, or `*` for any host.
-    #[schema(example = "*")]
+    #[cfg_attr(feature = "openapi", schema(example = "*"))]
     pub host: String,
     /// Whether the operation is allowed or denied.
     pub permission: Permission,
@@ -161,7 +162,7 @@ pub struct Rule {
     /// The type of the resource.
     pub resource: ResourceKind,
     /// The name of the resource, or `*` for all resources of the type.
-    #[schema(example = "orders")]
+    #[cfg_attr(feature = "openapi", schema(example = "orders"))]
     pub name: String,
     /// Whether `name` is a prefix instead of an exact name.
     pub is_prefix: bool,

@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn every_route_that_streams_events_is_listed() {
-        let description = serde_json::to_value(crate::description()).unwrap();
+        let description = crate::description();
         let paths = description["paths"].as_object().unwrap();
         let streams = paths.iter().filter(|(_, methods)| {
             methods["get"]["responses"]["200"]["content"].get("text/event-stream").is_some()

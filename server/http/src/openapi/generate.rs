@@ -69,9 +69,9 @@ fn the_stored_description_matches_the_annotations() {
 }
 
 #[test]
-fn parsing_the_stored_description_loses_nothing() {
+fn compacting_the_stored_description_loses_nothing() {
     let served: serde_json::Value = serde_json::from_str(&super::compact()).unwrap();
-    assert!(serde_json::to_value(crate::description()).unwrap() == served);
+    assert!(crate::description() == served);
 }
 
 /// Gives every operation a unique id, and adds its headers and the standard error responses.

@@ -109,7 +109,7 @@ fn schema(name: &str, schema: &Value) -> Vec<String> {
 
 #[test]
 fn the_http_api_reference_is_current() {
-    let document = serde_json::to_value(server_http::description()).unwrap();
+    let document = server_http::description();
     let mut by_tag: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (path, item) in sorted_entries(&document["paths"]) {
         for (method, spec) in sorted_entries(item).filter(|(_, it)| it["responses"].is_object()) {

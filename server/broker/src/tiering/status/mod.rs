@@ -17,13 +17,13 @@ use server_core::tier::{LocationProblem, Object};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
-use utoipa::ToSchema;
 
 /// How long a report of the whole cluster waits for a broker.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Where the two tiers of a partition overlap. Both offsets are at least the log start offset.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct TierBounds {
     /// The first offset that is read from the disk.
     pub local_start: u64,
@@ -32,7 +32,8 @@ pub struct TierBounds {
 }
 
 /// The tiered storage of one broker.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct TierStatus {
     /// The id of the broker.
     pub node: u64,
@@ -68,7 +69,8 @@ impl TierStatus {
 }
 
 /// A tiered partition, according to its leader.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct PartitionTierStatus {
     /// The name of the topic.
     pub topic: String,
@@ -109,7 +111,8 @@ pub struct PartitionTierStatus {
 }
 
 /// Offsets that readers skip.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DiscardedOffsets {
     /// The first of them.
     pub first_offset: u64,
@@ -118,7 +121,8 @@ pub struct DiscardedOffsets {
 }
 
 /// Offsets that cannot be read.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct UnreadableOffsets {
     /// The first of them.
     pub first_offset: u64,

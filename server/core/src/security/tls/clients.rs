@@ -5,13 +5,13 @@ use crate::security::x509::Certificate;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
 
 /// The maximum number of certificates that are reported for one CA.
 const SAMPLE_MAX: usize = 10;
 
 /// The certificate of a connected client.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ConnectedCertificate {
     /// The subject of the CA that issued the certificate.
     pub issuer: String,

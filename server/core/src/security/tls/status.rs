@@ -11,13 +11,13 @@ use crate::security::x509::Certificate;
 use jiff::Timestamp;
 use rustls::{CertificateError, Error};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// The maximum number of expiries in a status.
 const EXPIRIES_MAX: usize = 16;
 
 /// The certificates that one broker uses.
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct BrokerCertificates {
     /// The id of the broker.
     pub broker: u64,
