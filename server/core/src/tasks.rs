@@ -4,8 +4,8 @@
 //! Work is boxed before it is passed to tokio, which would otherwise instantiate its task machinery
 //! for every type.
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
-use futures::{FutureExt, TryFutureExt};
 use parking_lot::Mutex;
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -48,8 +48,7 @@ pub fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, JoinError>> {
     let running = spawn_blocking(Box::new(|| Box::new(work())));
-    running
-        .map_ok(|result| *result.downcast().expect("the result has the type that the work returns"))
+    async move { Ok(*running.await?.downcast().expect("the result has the type of the work's")) }
 }
 
 #[expect(clippy::disallowed_methods, reason = "all blocking work is spawned here")]

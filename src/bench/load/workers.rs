@@ -14,6 +14,7 @@ use crate::bench::wire::request::RequestEncoder;
 use crate::bench::wire::target::Target;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
+use futures::FutureExt;
 use std::sync::Arc;
 use tokio::task::{JoinError, JoinSet};
 
@@ -26,6 +27,7 @@ pub(in crate::bench) struct Workers {
     target: Arc<Target>,
     load: Arc<Load>,
     schedule: Schedule,
+    /// The futures are boxed, because tokio compiles its tasks for each type.
     tasks: JoinSet<Result<WorkerOutcome, Failure>>,
     running_producers: u32,
     /// The combined results of the tasks that have finished.
@@ -103,8 +105,9 @@ impl Workers {
                 recorder: Arc::clone(recorder),
             };
             self.running_producers += 1;
-            self.tasks
-                .spawn(async { Ok(WorkerOutcome::Produced { unsent: producer.run().await? }) });
+            self.tasks.spawn(
+                async { Ok(WorkerOutcome::Produced { unsent: producer.run().await? }) }.boxed(),
+            );
         }
     }
 
@@ -125,7 +128,7 @@ impl Workers {
                 ends: ends.clone(),
                 outcomes: Arc::clone(outcomes),
             };
-            self.tasks.spawn(async { Ok(WorkerOutcome::Audited(auditor.run().await?)) });
+            self.tasks.spawn(async { Ok(WorkerOutcome::Audited(auditor.run().await?)) }.boxed());
         }
     }
 
@@ -145,7 +148,7 @@ impl Workers {
                 ends: ends.clone(),
                 recorder: Arc::clone(recorder),
             };
-            self.tasks.spawn(async { Ok(WorkerOutcome::Tailed(tail.run().await?)) });
+            self.tasks.spawn(async { Ok(WorkerOutcome::Tailed(tail.run().await?)) }.boxed());
         }
     }
 
@@ -165,7 +168,7 @@ impl Workers {
                 ends: ends.clone(),
                 recorder: Arc::clone(recorder),
             };
-            self.tasks.spawn(async { Ok(WorkerOutcome::Tailed(subscriber.run().await?)) });
+            self.tasks.spawn(async { Ok(WorkerOutcome::Tailed(subscriber.run().await?)) }.boxed());
         }
     }
 
@@ -185,7 +188,7 @@ impl Workers {
                 digests: Arc::clone(digests),
                 recorder: Arc::clone(recorder),
             };
-            self.tasks.spawn(async { Ok(WorkerOutcome::Scanned(scan.run().await?)) });
+            self.tasks.spawn(async { Ok(WorkerOutcome::Scanned(scan.run().await?)) }.boxed());
         }
     }
 

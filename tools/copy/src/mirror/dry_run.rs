@@ -19,7 +19,6 @@ use protocol::PARTITIONS_MAX;
 use protocol::api::{ImportMode, InventoryTopic};
 use protocol::guard::Verdict;
 use serde::Serialize;
-use server_core::fan_out::FanOut;
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 
@@ -49,7 +48,7 @@ pub(super) async fn dry_run(mirror: &Mirror<'_>) -> Result<MirrorDryRun, Error> 
 
     let mut plans = Vec::new();
     let results = stream::iter(&topics).map(|topic| plan_topic(mirror, topic, &target));
-    let mut results = results.in_order(CONCURRENT_REQUESTS_MAX);
+    let mut results = results.buffered(CONCURRENT_REQUESTS_MAX);
     while let Some(result) = results.next().await {
         match result {
             Ok(plan) => {
