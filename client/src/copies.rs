@@ -1,5 +1,4 @@
-//! The calls that backups, restores and mirrors use. All but [`Client::inventory`] and the
-//! credentials need feature level 2.
+//! The calls that backups, restores and mirrors use.
 
 use super::{Call, Client, Error};
 use protocol::api::{

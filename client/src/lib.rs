@@ -281,8 +281,7 @@ impl Client {
         self.isolation
     }
 
-    /// Returns the `isolation` parameter to append to a query. The default is omitted, because
-    /// brokers of earlier releases reject the parameter.
+    /// Returns the `isolation` parameter to append to a query. The default is omitted.
     fn isolation_parameter(&self) -> &'static str {
         match self.isolation {
             Isolation::Committed => "",

@@ -131,8 +131,7 @@ impl Client {
 }
 
 impl Search {
-    /// Ignores case in the text, the key, and the values of the header and the JSON field. A broker
-    /// of release 0.5.0 or earlier rejects such a search.
+    /// Ignores case in the text, the key, and the values of the header and the JSON field.
     #[must_use]
     pub fn ignore_case(mut self) -> Self {
         self.ignores_case = true;

@@ -166,14 +166,7 @@ impl Client {
 
     /// Returns the cluster's health report. An unhealthy cluster is not an error.
     pub async fn health_report(&self) -> Result<HealthReport, Error> {
-        let mut report: HealthReport = self.call(&Call::get("/v1/cluster/health")).await?.json()?;
-        // An older broker sends only reasons. An empty list of problems would look healthy.
-        if report.problems.is_empty() {
-            for reason in std::mem::take(&mut report.reasons) {
-                report.add_problem(HealthProblemKind::Unknown, reason);
-            }
-        }
-        Ok(report)
+        self.call(&Call::get("/v1/cluster/health")).await?.json()
     }
 
     /// Finalizes an upgrade by raising the cluster's feature level to the highest that all brokers
@@ -479,18 +472,10 @@ impl Client {
                 .accept(RECORD_BATCH)
                 .prefer_broker(request.leader.clone())
         };
-        let with_rack = self
-            .rack
-            .as_deref()
-            .map(|rack| format!("{query}&rack={}", protocol::path::segment(rack)));
-        let response = match self.send(&call(with_rack.as_ref().unwrap_or(&query)), deadline).await
-        {
-            // Brokers of earlier releases reject the parameter.
-            Err(Error::Refused { error, .. }) if error.message.contains("unknown field `rack`") => {
-                Box::pin(self.send(&call(&query), deadline)).await?
-            }
-            result => result?,
-        };
+        let rack =
+            self.rack.as_deref().map(|rack| format!("&rack={}", protocol::path::segment(rack)));
+        let response =
+            self.send(&call(&format!("{query}{}", rack.unwrap_or_default())), deadline).await?;
         let fetched = Fetched {
             log_start: response.header_u64("log-start-offset")?,
             next: response.header_u64("next-offset")?,

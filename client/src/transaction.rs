@@ -125,7 +125,7 @@ fn encode(bytes: Option<&[u8]>) -> (Option<String>, Option<&'static str>) {
 }
 
 impl Client {
-    /// Returns a builder for a transaction. Transactions require feature level 2.
+    /// Returns a builder for a transaction.
     pub fn transaction(&self) -> TransactionBuilder {
         TransactionBuilder { client: self.clone(), records: Vec::new(), offsets: None, key: None }
     }

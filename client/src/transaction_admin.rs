@@ -1,4 +1,4 @@
-//! Calls that list, describe and abort the transactions of a cluster. They need feature level 2.
+//! Calls that list, describe and abort the transactions of a cluster.
 
 use super::{Call, Client, Error};
 use protocol::api::{TransactionPage, TransactionState, TransactionView};

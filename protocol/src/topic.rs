@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 
-/// The maximum number of partitions in a topic. Below feature level 5, a cluster allows 1,000.
+/// The maximum number of partitions in a topic.
 pub const PARTITIONS_MAX: u32 = 4000;
 /// The maximum length of a topic name in bytes (Kafka's limit).
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;

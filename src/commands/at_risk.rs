@@ -24,8 +24,8 @@ pub(crate) fn warn(
 fn judge(count: Result<JobsAtRisk, client::Error>, change: &str) -> Verdict {
     match count {
         Ok(count) => count.verdict(change),
-        // The change itself fails in the same way. The plain code 404 instead means that an
-        // earlier release lacks the route.
+        // The change itself fails in the same way. The plain code 404 instead means that the
+        // route is missing, as behind a proxy.
         Err(error @ client::Error::Refused { status: 400 | 404 | 422, .. })
             if error.code() != Some(404) =>
         {

@@ -67,7 +67,6 @@ pub(crate) async fn run(
             return Ok(Exit::Done);
         }
         ConfigCommand::Set { name, value } => {
-            // Older brokers reject units.
             let value = plain_value(&name, &value);
             (name, Some(value))
         }

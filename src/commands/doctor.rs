@@ -371,7 +371,7 @@ async fn check_handshakes(view: &ClusterView, client: &Client) -> Vec<Finding> {
 }
 
 /// Reports the certificate or CA that expires first, if it has fewer days left than the
-/// certificates that the handshakes showed. Brokers before version 0.5 do not report theirs.
+/// certificates that the handshakes showed.
 async fn check_chains(client: &Client, handshake_days: i64) -> Option<Finding> {
     let brokers = security::broker_certificates(client).await.ok()?;
     let earliest = brokers.iter().filter_map(|it| Some((it.broker, it.expiries.first()?)));

@@ -18,9 +18,6 @@ use tokio::time::sleep;
 
 /// The polling interval of `--follow`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum clock skew between brokers, in milliseconds, that `--follow` tolerates without
-/// missing events, if the broker's version returns no position.
-const CLOCK_SKEW_MS_MAX: i64 = 10_000;
 /// The maximum number of events per request.
 const EVENTS_MAX: usize = 10_000;
 
@@ -44,22 +41,19 @@ struct Item {
     details: Map<String, Value>,
 }
 
-/// A response. Older versions return only the events.
 #[derive(Debug, Deserialize)]
 struct Page {
     events: Vec<Item>,
-    #[serde(default)]
     gaps: Vec<Item>,
-    position: Option<String>,
+    position: String,
 }
 
 /// Reads each event once, from whichever broker responds.
 #[derive(Debug, Default)]
 struct Reader {
-    position: Option<String>,
-    /// The start of a request without a position.
-    since_ms: i64,
-    /// The last [`EVENTS_MAX`] items, which such a request may return again.
+    /// The query parameter that says where the next page starts.
+    start: String,
+    /// The last [`EVENTS_MAX`] items, because a later page may repeat a gap.
     returned: BTreeSet<EventView>,
     /// The nodes whose events the last response lacked.
     unreachable: BTreeSet<u64>,
@@ -67,23 +61,13 @@ struct Reader {
 
 impl Reader {
     async fn fetch(&self, client: &Client) -> Result<Page, Error> {
-        let call = |start: String| Call::get(format!("/v1/events?{start}&limit={EVENTS_MAX}"));
-        if let Some(position) = &self.position {
-            match client.call(&call(format!("after={position}"))).await {
-                // An older version rejects the parameter.
-                Err(error) if !error.is_transient() => {}
-                response => return response?.json(),
-            }
-        }
-        client.call(&call(format!("since_ms={}", self.since_ms))).await?.json()
+        let call = Call::get(format!("/v1/events?{}&limit={EVENTS_MAX}", self.start));
+        client.call(&call).await?.json()
     }
 
     /// Returns the new events and gaps of a page, oldest first.
     fn advance(&mut self, Page { events, gaps: mut items, position }: Page) -> Vec<Item> {
-        self.position = position.or(self.position.take());
-        if let Some(last) = events.last() {
-            self.since_ms = self.since_ms.max(last.event.at_ms.saturating_sub(CLOCK_SKEW_MS_MAX));
-        }
+        self.start = format!("after={position}");
         let known = std::mem::take(&mut self.unreachable);
         items.retain(|gap| {
             let reason = gap.details.get("reason").and_then(|it| GapReason::deserialize(it).ok());
@@ -109,11 +93,8 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let lookback_ms = i64::try_from(args.since.as_millis()).unwrap_or(i64::MAX);
     let since_ms = Timestamp::now().as_millisecond().saturating_sub(lookback_ms);
-    let mut reader = Reader { since_ms, ..Reader::default() };
+    let mut reader = Reader { start: format!("since_ms={since_ms}"), ..Reader::default() };
     let mut page = reader.fetch(client).await?;
-    if page.position.is_none() {
-        output.note("this broker's version does not report gaps: events may be missing");
-    }
     loop {
         let items = reader.advance(page);
         for item in &items {
@@ -171,7 +152,7 @@ mod tests {
                 "reason": "unreachable",
             });
             let gaps = Vec::from_iter(is_down.then(|| serde_json::from_value(gap).unwrap()));
-            let page = Page { events: Vec::new(), gaps, position: None };
+            let page = Page { events: Vec::new(), gaps, position: String::new() };
             assert_eq!(reader.advance(page).len(), expected, "{at_ms}");
         }
     }

@@ -4,7 +4,6 @@
 //! The exit code follows `grep`: 0 if a record matched, 1 if none did, and at least 2 after an
 //! error.
 
-use super::consume::decode::explain_rejection;
 use super::consume::printer::{PrintArgs, RecordPrinter};
 use super::consume::selection::{Selection, Topics};
 use super::{held_back, topic};
@@ -114,7 +113,7 @@ pub(crate) async fn run(
     let bar = output.spinner_if_redirected("searching");
     let mut matches = 0;
     while num.is_none_or(|num| matches < num)
-        && let Some(event) = search.next().await.map_err(explain)?
+        && let Some(event) = search.next().await?
     {
         match event {
             SearchEvent::Match(record) => {
@@ -151,13 +150,6 @@ pub(crate) async fn run(
     };
     output.note(format!("no match in {} of topic {topic}{rest}", pluralize(total, "offset")));
     Ok(Exit::Failed)
-}
-
-fn explain(error: Error) -> Failure {
-    if error.to_string().contains("unknown field `ignore_case`") {
-        return Failure::from(error).hint("this node is too old for --ignore-case; upgrade it");
-    }
-    explain_rejection(error)
 }
 
 /// Gives a failure an exit code other than 1, which `ottla search` reserves for a search without a

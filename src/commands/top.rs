@@ -13,7 +13,6 @@ use client::Client;
 use client::queue::WithTiming;
 use copy::text::first_names;
 use protocol::api::{ActivitySample, GroupLagView, NodeActivity, QueueSummary, TopicActivity};
-use protocol::levels::QUEUES_LEVEL;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -99,9 +98,7 @@ pub(crate) async fn run(
         rates.groups_incomplete = !coordinators.is_empty();
         let broker_ids = cluster.brokers.into_iter().map(|broker| broker.id);
         rates.silent = broker_ids.filter(|id| !has_responded(*id)).collect();
-        if cluster.feature_level >= QUEUES_LEVEL {
-            rates.queues = busiest_queues(client, args.rows).await;
-        }
+        rates.queues = busiest_queues(client, args.rows).await;
         if !args.once && output.format() == Format::Text {
             output.bytes(CLEAR_SCREEN.as_bytes())?;
         }

@@ -10,7 +10,6 @@ use clap::{Args, Subcommand, ValueEnum};
 use client::{AccessDecision, AccessRule, Client, UserUpdate};
 use copy::acl::{format_acl, validate_acl};
 use protocol::api::UserView;
-use protocol::levels::DELETED_USERS_LEVEL;
 use server_core::security::rule::CLUSTER;
 use server_core::security::{Operation, ResourceKind, UserName};
 use std::path::PathBuf;
@@ -246,16 +245,11 @@ pub(crate) async fn run_user(
 }
 
 async fn delete(name: &str, client: &Client, output: &mut Output) -> Result<(), Failure> {
-    // Query the cluster first, because a user who deletes their own account loses access.
-    let revokes_certificates = client.cluster().await?.feature_level >= DELETED_USERS_LEVEL;
     client.remove_user(name).await?;
     output.deleted(&[&format!("user {name}")])?;
-    output.note(if revokes_certificates {
-        "its tokens, ACLs and quotas were deleted too, and its certificates no longer authenticate"
-    } else {
-        "its certificates still authenticate, because the cluster is at feature level 1: \
-         revoke them with `ottla security revoke`"
-    });
+    output.note(
+        "its tokens, ACLs and quotas were deleted too, and its certificates no longer authenticate",
+    );
     Ok(())
 }
 

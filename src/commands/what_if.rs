@@ -12,9 +12,6 @@ use protocol::api::{FailureReport, FailureScenario, RaftGroupName, RepairOutlook
 
 /// The maximum number of partitions that a line of text output names.
 const NAMES_SHOWN_MAX: usize = 8;
-/// The message for a broker without the route.
-pub(super) const UNSUPPORTED: &str =
-    "this broker runs a version before 0.6, which cannot predict the effects of failures";
 
 /// Flags of `ottla cluster what-if`.
 #[derive(Debug, Args)]
@@ -33,20 +30,9 @@ pub(super) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let report = match client.what_if(&args.broker, &args.rack).await {
-        Err(error) if is_unsupported(&error) => {
-            let failure = Failure::new(Exit::Unavailable, UNSUPPORTED);
-            return Err(failure.hint("name an upgraded broker in --server"));
-        }
-        report => report?,
-    };
+    let report = client.what_if(&args.broker, &args.rack).await?;
     output.result(&report, format_report)?;
     Ok(verdict(&report.scenarios))
-}
-
-/// Returns whether the route is unknown. An unknown broker or rack has another code.
-pub(super) fn is_unsupported(error: &client::Error) -> bool {
-    error.code() == Some(404)
 }
 
 /// Returns the name of the rack or the brokers that fail.

@@ -10,12 +10,12 @@ from pathlib import Path
 import kubernetes_installs as installs
 import support
 import yaml
-from brokers import IMAGE, Brokers, assert_refused, upgrade
+from brokers import IMAGE, Brokers, upgrade
 from load import Load, secured
 from manual import Manual
 from support import passed, wait_for
 
-OLD_IMAGE = "registry.example/ottla:0.5.0"
+OLD_IMAGE = "registry.example/ottla:0.6.0"
 OUTSIDE = "kafka.example:30092"
 # The consumers of the backlog together read nearly ten times the memory of the three pods.
 BACKLOG_RECORDS, BACKLOG_RECORD_BYTES, BACKLOG_PARTITIONS, BACKLOG_CONSUMERS = 3000, 100_000, 48, 48
@@ -51,28 +51,17 @@ class Life:
 
     def upgrade_from_the_last_release(self):
         manifests = support.run(os.environ["OLD_OTTLA"], "generate", "kubernetes", "--secure", "--image", OLD_IMAGE)
-        # Three requests of one CPU do not fit a small machine.
-        self.cluster.kubectl("apply", "--filename=-", stdin=manifests.replace('cpu: "1"', "cpu: 250m"))
+        self.cluster.kubectl("apply", "--filename=-", stdin=manifests)
         self.cluster.kubectl("rollout", "status", "statefulset", "ottla")
         self.start_load("orders")
 
-        # The fourth pod stays pending, and so never becomes a broker.
-        self.cluster.kubectl("cordon", self.cluster.node)
-        self.brokers.scale(4)
-        self.brokers.wait_for_pods(4)
-        take_over = ["helm", "install", "ottla", "./ottla-chart", "--take-ownership", "--set=security.enabled=true"]
-        assert_refused(take_over, "upgrade with replicas=4 first")
-        self.brokers.scale(3)
-        self.brokers.wait_for_pods(3)
-        self.cluster.kubectl("uncordon", self.cluster.node)
-
-        self.manual.run("From the manifests of 0.5.0", 0)
-        self.survived("Helm takes over 0.5.0")
+        self.manual.run("From plain manifests", 0)
+        self.survived("Helm takes over the last release")
         for image in [OLD_IMAGE, IMAGE]:
             self.cluster.kubectl("rollout", "undo", "statefulset", "ottla")
             self.cluster.kubectl("rollout", "status", "statefulset", "ottla")
             assert {pod["spec"]["containers"][0]["image"] for pod in self.brokers.pods()} == {image}
-        self.manual.run("From the manifests of 0.5.0", 1)
+        self.manual.run("From plain manifests", 1)
         self.survived("a rollback, and the finalized upgrade")
 
     def open_to_the_outside(self):

@@ -46,6 +46,8 @@ KAFKA_GROUPS = {
     "static": {"group.instance.id": "host-1", "partition.assignment.strategy": "cooperative-sticky"},
     "consumer": {"group.protocol": "consumer"},
 }
+# The exit code of a comparison that has not reached every replica.
+INCOMPLETE = 6
 
 
 class Cluster(launcher.Cluster):
@@ -55,9 +57,9 @@ class Cluster(launcher.Cluster):
         super().__init__(work, host=f"127.{random.randint(1, 254)}.{random.randint(1, 254)}.1")
         (work / "secret").write_text("the secret of this test cluster")
 
-    def start_version(self, node: int, binary: str) -> None:
+    def start_version(self, node: int, binary: str, **settings: Any) -> None:
         # Small segments make both versions write checkpoints that the other one must read.
-        self.start(node, binary, cluster_secret_file=self.work / "secret", coordinators=2, segment_bytes=65536)
+        self.start(node, binary, cluster_secret_file=self.work / "secret", coordinators=2, segment_bytes=65536, **settings)
 
     def shut_down(self, node: int) -> None:
         status = self.stop(node, signal.SIGTERM)
@@ -308,10 +310,34 @@ def highest_level(binary: str) -> int:
     return int(json.loads(subprocess.check_output([binary, "version", "--format", "json"]))["feature_level"])
 
 
-def run(cluster: Cluster, old: str, new: str) -> None:
+def compare(cluster: Cluster, binary: str) -> bool:
+    """Returns whether all replicas could be compared, and fails if any differ."""
+    compared = cluster.ottla(binary, "cluster", "compare")
+    assert compared.returncode in (0, INCOMPLETE), compared
+    return compared.returncode == 0
+
+
+def start_unfinalized(cluster: Cluster, old: str, new: str) -> None:
+    """Starts the old version below its level, and checks that the new one stops beside it."""
+
+    def await_health() -> None:
+        assert cluster.ottla(old, "cluster", "health", "--exit-when-healthy").returncode == 0
+
     for node in NODES:
+        cluster.start_version(node, old, feature_level=highest_level(old) - 1)
+    await_health()
+    assert cluster.ottla(old, "topic", "create", "early").returncode == 0
+    for node in NODES:
+        cluster.shut_down(node)
+        cluster.start_version(node, new)
+        assert cluster.processes[node].wait(DEADLINE_S) != 0, "the new version ran beside an unfinalized cluster"
+        assert any("ottla cluster finalize" in log.read_text() for log in cluster.work.glob("*.log"))
         cluster.start_version(node, old)
-    assert cluster.ottla(old, "cluster", "health", "--exit-when-healthy").returncode == 0
+        await_health()
+
+
+def run(cluster: Cluster, old: str, new: str) -> None:
+    start_unfinalized(cluster, old, new)
     assert cluster.ottla(old, "cluster", "finalize").returncode == 0
     for topic, partitions in (("load", PARTITIONS), ("atomic", PARTITIONS), ("across", PARTITIONS), ("parked", 1)):
         assert cluster.ottla(old, "topic", "create", topic, "-p", str(partitions)).returncode == 0
@@ -337,6 +363,8 @@ def run(cluster: Cluster, old: str, new: str) -> None:
         load.make_progress()
         administer(load, step)
         require_parked(load, node, receipt)
+        # Replicas compare the hashes of their checkpoints, so both versions must encode them alike.
+        load.until("the replicas are compared", lambda: compare(cluster, binary))
         print(f"node {node} runs the {'old' if binary == old else 'new'} version", flush=True)
 
     def level() -> int:
@@ -355,8 +383,6 @@ def run(cluster: Cluster, old: str, new: str) -> None:
                 if node == NODES[0] and newest > before:
                     assert cluster.ottla(new, "cluster", "finalize").returncode != 0, "a mixed cluster was finalized"
         assert level() == before, "the feature level rose without finalize"
-        compared = cluster.ottla(new, "cluster", "compare")
-        assert compared.returncode == 0, compared
         assert cluster.ottla(new, "cluster", "finalize").returncode == 0
         assert level() == newest
         load.make_progress()

@@ -71,7 +71,7 @@
   {{- end }}
 {{- end }}
 
-{{- /* A pod hands over its replicas when it is deleted, which it can do only if it runs, and only since 0.6.0. */}}
+{{- /* A pod hands over its replicas when it is deleted, which it can do only if it runs. */}}
 {{- if $replicas }}
   {{- $current := dig "spec" "replicas" 0 $live | int }}
   {{- range $ordinal := untilStep $replicas 100 1 }}
@@ -86,9 +86,7 @@
           {{- $isRunning = true }}
         {{- end }}
       {{- end }}
-      {{- if and $pod (not (contains "--pod=" (toJson $pod.spec.containers))) }}
-        {{- fail (printf "%s runs an earlier version, which cannot hand over its replicas; upgrade with replicas=%d first" $podName $current) }}
-      {{- else if and $isMember (not $isRunning) }}
+      {{- if and $isMember (not $isRunning) }}
         {{- fail (printf "replicas=%d would strand the replicas of broker %s, because %s is not running; start that pod, or run `ottla broker decommission %s --wait`" $replicas $node $podName $node) }}
       {{- end }}
     {{- end }}

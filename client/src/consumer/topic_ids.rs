@@ -9,7 +9,7 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::{Arc, OnceLock};
 use uuid::Uuid;
 
-/// The id from a partition's first fetch. A cluster below feature level 7 sends none.
+/// The id from a partition's first fetch.
 pub(super) type TopicId = Arc<OnceLock<Uuid>>;
 
 /// The ids of all assigned partitions. Clones share them.

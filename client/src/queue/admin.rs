@@ -103,13 +103,6 @@ impl<'a> SpecRequest<'a> {
     }
 }
 
-/// Returns whether a broker of an earlier release has rejected a field whose name ends with
-/// `field`.
-fn is_unknown_field(error: &Error, field: &str) -> bool {
-    let Error::Refused { status: 400, error, .. } = error else { return false };
-    error.message.contains("unknown field") && error.message.contains(&format!("{field}`,"))
-}
-
 impl Client {
     /// Lists the queues that the user may describe.
     pub async fn queues(&self) -> Result<Vec<QueueSummary>, Error> {
@@ -144,12 +137,7 @@ impl Queue {
     /// Creates the queue, or fails with status 409 if a different queue of that name exists.
     pub async fn create(&self, spec: &QueueSpec) -> Result<QueueView, Error> {
         let request = SpecRequest { create_only: true, ..SpecRequest::of(spec) };
-        match self.client.call(&self.change(Method::PUT, &request)).await {
-            Err(error) if is_unknown_field(&error, "create_only") => {
-                self.declare(spec).await.map(|(_, view)| view)
-            }
-            result => result?.json(),
-        }
+        self.client.call(&self.change(Method::PUT, &request)).await?.json()
     }
 
     /// Adds and removes topics, and applies `changes` in the same step. Unlike
@@ -163,15 +151,7 @@ impl Queue {
     ) -> Result<QueueView, Error> {
         let request =
             SpecRequest { add_topics: add, remove_topics: remove, ..SpecRequest::of(changes) };
-        match self.client.call(&self.change(Method::PATCH, &request)).await {
-            Err(error) if is_unknown_field(&error, "_topics") => {
-                let mut topics = self.describe().await?.summary.topics;
-                topics.retain(|topic| !remove.contains(topic) && !add.contains(topic));
-                topics.extend_from_slice(add);
-                self.alter(&QueueSpec { topics: Some(topics), ..changes.clone() }).await
-            }
-            result => result?.json(),
-        }
+        self.client.call(&self.change(Method::PATCH, &request)).await?.json()
     }
 
     /// Returns up to `max` dead records, at most 1,000. `from` is the `next` of the previous page.

@@ -64,8 +64,7 @@ impl Queue {
     }
 
     /// Returns records that the worker has not failed at, for example because it shuts down. They
-    /// are ready at once, and their deliveries do not count. A broker of an earlier release counts
-    /// them.
+    /// are ready at once, and their deliveries do not count.
     ///
     /// It retries as [`Queue::release`] does.
     pub async fn give_back(

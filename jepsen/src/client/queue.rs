@@ -2,10 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::api::{
-    ClusterView, JobResult, JobStatus, QueuePartitionView, QueueView, ReceiptStatus,
-};
-use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
+use protocol::api::{JobResult, JobStatus, QueuePartitionView, QueueView, ReceiptStatus};
 use reqwest::Method;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -117,12 +114,6 @@ impl Client {
         });
         let request = self.queue_request(Method::PUT, node, &self.with_timeout(""));
         send::<IgnoredAny>(request.json(&body)).await.map(drop)
-    }
-
-    /// Returns whether the cluster has schedules and uncounted releases.
-    pub(crate) async fn has_schedules(&self, node: u8) -> Result<bool, Failure> {
-        let view: ClusterView = send(self.request_to(Method::GET, node, "cluster")).await?;
-        Ok(view.feature_level >= QUEUE_EXTENSIONS_LEVEL)
     }
 
     /// Appends jobs as one batch, and returns their places. `due_ms` has the delivery times of the

@@ -344,10 +344,6 @@ impl Admin {
         let (id, _) = *self.addresses.first().ok_or("there are no nodes")?;
         let listed =
             self.request(Method::GET, id, PATH).send().await.map_err(|it| error_chain(&it))?;
-        // A release before 0.6 has no such route. The comparison of the disks still covers it.
-        if listed.status() == StatusCode::NOT_FOUND {
-            return Ok(None);
-        }
         for log in listed.json::<ComparableLogs>().await.map_err(|it| error_chain(&it))?.logs {
             let mut from = None;
             loop {

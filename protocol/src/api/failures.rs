@@ -62,7 +62,7 @@ pub enum RepairOutlook {
     LacksBrokers,
     /// The metadata group, a partition or a coordinator would have no quorum.
     NeedsRecovery,
-    /// A broker reports no sizes, for example because it runs an older version.
+    /// A broker reports no sizes.
     #[default]
     #[serde(other)]
     Unknown,

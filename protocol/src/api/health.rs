@@ -14,8 +14,7 @@ pub struct HealthReport {
     pub healthy: bool,
     /// The reasons why the cluster is unhealthy, one sentence each.
     pub reasons: Vec<String>,
-    /// The same reasons, each with its kind. Brokers before version 0.5 omit this field.
-    #[serde(default)]
+    /// The same reasons, each with its kind.
     pub problems: Vec<HealthProblem>,
     /// Conditions that an operator should check before they make the cluster unhealthy.
     #[serde(default)]

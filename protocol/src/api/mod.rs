@@ -18,7 +18,6 @@ mod topic;
 mod transaction;
 mod user;
 
-pub use crate::levels::COPIED_TRANSACTIONS_LEVEL;
 pub use activity::{
     ActivitySample, EventView, GroupLagView, LagSample, NodeActivity, TopicActivity,
 };

@@ -108,8 +108,7 @@ pub struct QueueView {
     pub partitions: Vec<QueuePartitionView>,
 }
 
-/// How long the records of a queue have waited, and how many wait for a delivery time. Both are
-/// absent below feature level 4.
+/// How long the records of a queue have waited, and how many wait for a delivery time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[non_exhaustive]

@@ -4,8 +4,7 @@ use super::cluster::SurvivorView;
 use serde::{Deserialize, Serialize};
 use std::ops::Not;
 
-/// The scope of a recovery, and the losses that the operator accepts. Unset fields are not sent,
-/// because a broker of an earlier release would reject them.
+/// The scope of a recovery, and the losses that the operator accepts. Unset fields are not sent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct RecoveryRequest {

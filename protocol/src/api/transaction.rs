@@ -225,8 +225,7 @@ pub struct HeldPartition {
     pub last_stable_offset: u64,
     /// The offset after the last hidden one.
     pub high_watermark: u64,
-    /// The id of the oldest open transaction. Null if the caller may not describe it, and below
-    /// feature level 4.
+    /// The id of the oldest open transaction. Null if the caller may not describe it.
     pub transactional_id: Option<String>,
     /// Whether the cause is a transaction that a mirror or a restore has not copied completely.
     pub is_unfinished_copy: bool,

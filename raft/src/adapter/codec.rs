@@ -47,7 +47,6 @@ pub(crate) enum RpcKind {
     TransferLeader,
     Append,
     Marker,
-    /// Nodes before version 0.5 reject it as unknown.
     Release,
     /// Sent only to a replica that has refused records: see [`crate::adapter::promotion`].
     Promoted,

@@ -111,7 +111,7 @@ async fn ask_other_voters(group: &Group) -> (Option<Vec<Option<Position>>>, bool
         timeout(REPORT_TIMEOUT, peer.request_report()).await.ok()?
     }))
     .await;
-    // An earlier release replies without a report, but it votes.
+    // A voter that replies without a report still votes.
     let has_majority = 2 * (1 + replies.iter().flatten().count()) > voters.len();
     let ends = replies.into_iter().map(|reply| Some(reply?.ok()?.outline.last()));
     (ends.collect(), has_majority)

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The longest delay between two attempts, which an older peer rejects until it is upgraded.
+/// The longest delay between two attempts.
 const REDIAL_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Keeps the data connection `number` up while the first one is. Runs until it is dropped.

@@ -18,10 +18,10 @@ use super::groups::{
 use super::lag::{GetFirstReads, ShareReadStarts};
 use super::limits::GetLimits;
 use super::loss::{DiscardEntries, HealAt, SettleLoss};
-use super::monitor::{GetActivity, GetEventHistory, GetEvents, GetLagHistory, GetSavedSamples};
+use super::monitor::{GetActivity, GetEventHistory, GetLagHistory, GetSavedSamples};
 use super::queues::{
-    Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetQueueStats,
-    GetRecordProgress, GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
+    Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetRecordProgress,
+    GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
 };
 use super::replicas::{
     AppendBatch, AppendKeyed, AppendLetter, ClaimKey, ConfirmFollower, CopyBatches,
@@ -72,7 +72,6 @@ pub const CALLS: &[Row] = &[
     codec::<GetActivity>(),
     codec::<GetCommitted>(),
     codec::<GetReplicaEnds>(),
-    codec::<GetEvents>(),
     codec::<GetEventHistory>(),
     codec::<GetSavedSamples>(),
     codec::<GetInSync>(),
@@ -131,7 +130,6 @@ pub const CALLS: &[Row] = &[
     codec::<AwaitRecords>(),
     codec::<Settle>(),
     codec::<Redrive>(),
-    codec::<GetQueueStats>(),
     codec::<GetQueueDetails>(),
     codec::<ListDead>(),
     codec::<GetRecordProgress>(),

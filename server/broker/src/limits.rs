@@ -6,9 +6,9 @@
 use crate::cluster::{QUEUE_PARTITIONS_MAX, QUEUES_MAX, open_replicas_max};
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use crate::{Broker, BrokerComponents};
-use protocol::levels::LARGE_COORDINATORS_LEVEL;
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
+use server_core::coordinator::limits::Capacity;
 use server_core::coordinator::limits::STATE_BYTES_MAX;
 use server_core::fan_out::join_all;
 use server_core::metadata::{IMAGE_BYTES_MAX, METADATA_GROUP};
@@ -143,11 +143,8 @@ impl Broker {
     pub async fn limit_warnings(&self) -> Vec<String> {
         let router = &self.components.router;
         let (image, node) = (router.image(), router.node());
-        let can_respond = |id: &NodeId| {
-            let knows_call =
-                image.version_of(*id).is_some_and(|it| it.level >= LARGE_COORDINATORS_LEVEL);
-            knows_call && *id != router.id() && node.reachable(*id).is_ok() && !node.is_silent(*id)
-        };
+        let can_respond =
+            |id: &NodeId| *id != router.id() && node.reachable(*id).is_ok() && !node.is_silent(*id);
         let deadline = Instant::now() + QUERY_TIMEOUT;
         let peers = image.brokers().map(|broker| broker.id).filter(can_respond);
         let queries = peers.map(|id| router.call_broker(id, METADATA_GROUP, GetLimits, deadline));
@@ -192,7 +189,6 @@ impl BrokerComponents {
     }
 
     fn coordinator_limits(&self) -> Vec<LimitUse> {
-        let capacity = self.groups.capacity();
         let now_ms = self.cluster.now_ms();
         let mut uses = Vec::new();
         for (group, groups, transactions) in self.groups.local_states() {
@@ -201,8 +197,18 @@ impl BrokerComponents {
             uses.push(LimitUse::new(Limit::TransactionalIdBytes, &name, ids_bytes, ids_bytes_max));
             uses.extend(groups.with_groups(|it| {
                 [
-                    LimitUse::new(Limit::Groups, &name, it.occupied_count(), capacity.groups),
-                    LimitUse::new(Limit::Offsets, &name, it.offset_count(), capacity.offsets),
+                    LimitUse::new(
+                        Limit::Groups,
+                        &name,
+                        it.occupied_count(),
+                        Capacity::LARGE.groups,
+                    ),
+                    LimitUse::new(
+                        Limit::Offsets,
+                        &name,
+                        it.offset_count(),
+                        Capacity::LARGE.offsets,
+                    ),
                     LimitUse::new(
                         Limit::GroupBytes,
                         &name,
@@ -216,7 +222,7 @@ impl BrokerComponents {
     }
 }
 
-/// Requests a broker's use of the limits. Brokers that support feature level 6 serve it.
+/// Requests a broker's use of the limits.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetLimits;
 

@@ -6,7 +6,7 @@ use super::cluster::{
     AwaitReconciliation, Change, CheckTlsFiles, GetBlockers, GetCertificates, GetCondition,
     GetDifferences, GetDisk, GetDistrusted, GetForks, GetInSync, GetObstacles, GetReplicaEnds,
     GetSharedSettings, GetStatus, InspectReplicas, Probe, ReadProbe, RecreateCoordinators,
-    Register,
+    Register, RollCall,
 };
 use super::comparison::{
     ComparePage, GetContents, GetExpiryLimit, GetStateDigest, RepairFrom, ShareDifferences,
@@ -21,12 +21,10 @@ use super::groups::{
 use super::lag::{GetFirstReads, ShareReadStarts};
 use super::limits::GetLimits;
 use super::loss::{DiscardEntries, HealAt, SettleLoss};
-use super::monitor::{
-    GetActivity, GetEventHistory, GetEvents, GetLagHistory, GetSavedSamples, Monitor,
-};
+use super::monitor::{GetActivity, GetEventHistory, GetLagHistory, GetSavedSamples, Monitor};
 use super::queues::{
-    Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetQueueStats,
-    GetRecordProgress, GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
+    Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetRecordProgress,
+    GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
 };
 use super::replicas::{
     AppendBatch, AppendKeyed, AppendLetter, ClaimKey, ConfirmFollower, CopyBatches,
@@ -40,9 +38,7 @@ use super::routing::{
     decode_request, encode_not_served, encode_reply, undecodable, with_stages,
 };
 use super::schemas::ChangeSchemas;
-use super::tiering::{
-    ChangeLocation, CheckLocation, DiscardOffsets, ForceDiscard, GetLevel5TierStatus, GetTierStatus,
-};
+use super::tiering::{ChangeLocation, CheckLocation, DiscardOffsets, ForceDiscard, GetTierStatus};
 use super::transactions::{
     AbortTransaction, AppendInTransaction, BeginRequest, CommitInTransaction, CommitRequest,
     DescribeTransaction, EndParticipant, Enlist, GetOrphanDecision, ListTransactions,
@@ -50,7 +46,6 @@ use super::transactions::{
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use protocol::levels::ERROR_DETAILS_LEVEL;
 use raft::transport::HandshakeRejection;
 use raft::transport::{Handler, HandlerResult, Hello, Request};
 use raft::{GroupId, NodeId};
@@ -198,6 +193,7 @@ impl PeerService {
             InspectReplicas::KIND => raw.prepare::<InspectReplicas>(cluster),
             RecreateCoordinators::KIND => raw.prepare::<RecreateCoordinators>(cluster),
             GetForks::KIND => raw.prepare::<GetForks>(cluster),
+            RollCall::KIND => raw.prepare::<RollCall>(cluster),
             Probe::KIND => raw.prepare::<Probe>(cluster),
             GetActivity::KIND => raw.prepare::<GetActivity>(&*components.monitor),
             GetLagHistory::KIND => raw.prepare::<GetLagHistory>(&*components.monitor),
@@ -207,7 +203,6 @@ impl PeerService {
             GetLimits::KIND => raw.prepare::<GetLimits>(&*components),
             GetEventHistory::KIND => raw.prepare::<GetEventHistory>(&*components.monitor),
             GetSavedSamples::KIND => raw.prepare::<GetSavedSamples>(&*components.monitor),
-            GetEvents::KIND => raw.prepare::<GetEvents>(&*components.monitor),
             AwaitReconciliation::KIND => raw.prepare::<AwaitReconciliation>(cluster),
             Join::KIND => raw.prepare::<Join>(groups),
             MemberHeartbeat::KIND => raw.prepare::<MemberHeartbeat>(groups),
@@ -259,11 +254,9 @@ impl PeerService {
             GetSchedules::KIND => raw.prepare::<GetSchedules>(queues),
             ExportProgress::KIND => raw.prepare::<ExportProgress>(queues),
             ImportProgress::KIND => raw.prepare::<ImportProgress>(queues),
-            GetQueueStats::KIND => raw.prepare::<GetQueueStats>(queues),
             ReadProbe::KIND => raw.prepare::<ReadProbe>(cluster),
             GetTierStatus::KIND => raw.prepare::<GetTierStatus>(&*components.tiering),
             DiscardOffsets::KIND => raw.prepare::<DiscardOffsets>(&*components.tiering),
-            GetLevel5TierStatus::KIND => raw.prepare::<GetLevel5TierStatus>(&*components.tiering),
             DiscardEntries::KIND => raw.prepare::<DiscardEntries>(&components.losses),
             HealAt::KIND => raw.prepare::<HealAt>(&*components.losses),
             SettleLoss::KIND => raw.prepare::<SettleLoss>(&*components.losses),
@@ -403,10 +396,7 @@ impl Handler for PeerService {
         async move {
             let stages = Stages::since(std::time::Instant::now());
             let result = stages.scope(self.dispatch(request)).await;
-            let reply = result.unwrap_or_else(|error| {
-                let image = self.components().map(|components| components.router.image());
-                encode_not_served(&error, image.is_some_and(|it| it.has_level(ERROR_DETAILS_LEVEL)))
-            });
+            let reply = result.unwrap_or_else(|error| encode_not_served(&error));
             Ok(with_stages(&stages, reply))
         }
         .boxed()

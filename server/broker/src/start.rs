@@ -206,7 +206,7 @@ impl Broker {
             if Instant::now() >= deadline {
                 return;
             }
-            // This broker can still win an election, and older versions return leaderships to it.
+            // This broker can still win an election.
             sleep_until(deadline.min(Instant::now() + TRANSFER_INTERVAL)).await;
         }
     }
@@ -334,6 +334,7 @@ impl BrokerComponents {
         };
         tasks.spawn("reconcile", reconciler.run());
         tasks.spawn("register", cluster().keep_registered());
+        tasks.spawn("floor", cluster().reach_floor());
         tasks.spawn("standing", cluster().watch_standing());
         tasks.spawn("settings", cluster().follow_settings());
         tasks.spawn("mismatches", cluster().log_mismatches());
@@ -365,7 +366,11 @@ impl BrokerComponents {
         );
         tasks.spawn("seal early", seal_early(router(), replicas()));
         let scrubber = Scrubber { router: router(), replicas: replicas(), live: live.clone() };
-        tasks.spawn("tiering", Arc::clone(&self.tiering).run());
+        let (gate, tiering) = (router(), Arc::clone(&self.tiering));
+        tasks.spawn("tiering", async move {
+            gate.await_floor().await;
+            tiering.run().await;
+        });
         tasks.spawn("losses", Arc::clone(&self.losses).watch());
         tasks.spawn("unsettled discards", Arc::clone(&self.losses).keep_settling());
         tasks.spawn("scrub", scrubber.run(Arc::clone(&self.cluster.healer)));

@@ -321,6 +321,7 @@ pub struct Config {
     /// Highest feature level to support; lower it only to test upgrades
     #[arg(long, env = "OTTLA_FEATURE_LEVEL", value_name = "LEVEL", hide = true)]
     #[arg(default_value_t = FEATURE_LEVEL)]
+    #[arg(value_parser = clap::value_parser!(u32).range(i64::from(protocol::levels::FLOOR_LEVEL)..))]
     pub feature_level: u32,
     /// Size of the cache of recent entries, shared by all logs, in bytes
     #[arg(long, env = "OTTLA_TAIL_CACHE_BYTES", value_name = "BYTES", default_value = "67108864")]

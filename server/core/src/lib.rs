@@ -14,6 +14,7 @@
 //!   client_limits          client connections and their memory limits
 //!   memory                 the node's memory limit, and the budgets that follow from it
 //!   stages                 the latency breakdown of a request
+//!   history                the rules and formats that only old data needs
 //!   config error fan_out loss process records tasks
 //! ```
 //!
@@ -27,6 +28,7 @@ pub mod config;
 pub mod coordinator;
 pub mod error;
 pub mod fan_out;
+mod history;
 mod invariants;
 pub mod loss;
 pub mod memory;

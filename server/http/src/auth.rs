@@ -14,7 +14,7 @@ use protocol::TopicName;
 use protocol::api::{GroupView, QueueView, TopicView};
 use server_broker::PartitionDetails;
 use server_broker::{Identity, JoinGroup, LoginPolicy, Polled, Principal};
-use server_core::coordinator::{GroupName, MemberId, Subscription};
+use server_core::coordinator::{GroupName, MemberId};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::Queue;
 use server_core::security::{Operation, ResourceKind};
@@ -111,15 +111,6 @@ impl RequestPrincipal {
     /// Records the caller as the user who adds a member.
     pub(super) fn attach_origin(&self, join: JoinGroup) -> JoinGroup {
         join.with_origin(&self.identity, self.ip)
-    }
-
-    /// Checks that the caller may read the topics that a subscription names.
-    pub(super) fn authorize_subscription(
-        &self,
-        state: &HttpState,
-        subscription: &Subscription,
-    ) -> Result<(), Error> {
-        self.check_subscription(&state.broker.cluster().metadata(), subscription)
     }
 
     /// Checks against the current ACLs that the caller may read all topics of a polled member. The

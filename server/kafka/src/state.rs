@@ -9,7 +9,6 @@ use super::pending_retries::PendingRetries;
 use super::share_sessions::{SessionTable, ShareSessions};
 use super::shared_lookups::SharedLookups;
 use parking_lot::Mutex;
-use protocol::kafka::ErrorCode;
 use server_broker::{Broker, Connection, ConnectionReads};
 use server_core::client_limits::{Budget, Caller, CallerLimits, Callers};
 use std::net::IpAddr;
@@ -140,22 +139,6 @@ impl Client {
             version: version.to_owned(),
             _gauge_guard: self.state.metrics.track_software(name),
         });
-    }
-
-    /// Returns the error code that reports that the feature level of the cluster has no
-    /// transactions.
-    ///
-    /// For any code but `TRANSACTIONAL_ID_AUTHORIZATION_FAILED`, librdkafka retries until its
-    /// caller's timeout, and the caller never sees the reason. Other clients get
-    /// `UNSUPPORTED_VERSION` and display the accompanying message.
-    pub(super) fn no_transactions_code(&self) -> ErrorCode {
-        let is_librdkafka =
-            |it: &Software| it.name.contains("rdkafka") || it.version.contains("rdkafka");
-        if self.software.get().is_some_and(is_librdkafka) {
-            ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-        } else {
-            ErrorCode::UNSUPPORTED_VERSION
-        }
     }
 
     /// Returns the id of this node.

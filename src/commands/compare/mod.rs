@@ -66,14 +66,6 @@ async fn comparable_logs(
     client: &Client,
 ) -> Result<Vec<String>, Failure> {
     let query = topic.map(|topic| format!("?topic={topic}")).unwrap_or_default();
-    match client.call(&Call::get(format!("/v1/cluster/comparison{query}"))).await {
-        Ok(response) => Ok(response.json::<ComparableLogs>()?.logs),
-        // This is the code of an unknown route. An unknown topic has its own.
-        Err(error) if error.code() == Some(404) => {
-            let message = "this broker runs a version before 0.6, which cannot compare replicas";
-            Err(Failure::new(Exit::Unavailable, message)
-                .hint("name an upgraded broker in --server"))
-        }
-        Err(error) => Err(error.into()),
-    }
+    let response = client.call(&Call::get(format!("/v1/cluster/comparison{query}"))).await?;
+    Ok(response.json::<ComparableLogs>()?.logs)
 }

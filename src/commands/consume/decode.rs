@@ -153,16 +153,9 @@ impl Decoder {
                 Ok(Some(KeptPage { start, page, records_max, bytes }))
             }
             Err(error) if error.is_out_of_range() => Ok(None),
-            Err(error) => Err(explain_rejection(error)),
+            Err(error) => Err(error.into()),
         }
     }
-}
-
-/// Adds a hint if a node rejected the `decode` parameter.
-pub(crate) fn explain_rejection(error: client::Error) -> Failure {
-    let is_unknown = error.to_string().contains("unknown field `decode`");
-    let failure = Failure::from(error);
-    if is_unknown { failure.hint("this node is too old for --decode; upgrade it") } else { failure }
 }
 
 fn schema_id(

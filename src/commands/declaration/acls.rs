@@ -16,11 +16,7 @@ pub(super) async fn locked_out_caller(
     if current.access_rules.is_empty() {
         return Ok(None);
     }
-    let caller = match client.inventory().await {
-        // The brokers of earlier releases do not name the caller.
-        Err(client::Error::Refused { status: 403..=405, .. }) => None,
-        inventory => inventory?.user,
-    };
+    let caller = client.inventory().await?.user;
     Ok(caller.filter(|name| is_locked_out(name, current, desired, prune)))
 }
 

@@ -10,7 +10,6 @@ use client::queue::{QueueOffset, QueueSpec};
 use client::{Client, Error};
 use copy::transfer::queue_plan::{QueueStep, setting_changes};
 use copy::transfer::source::parse_topic_name;
-use protocol::levels::QUEUES_LEVEL;
 use server_core::metadata::Settings;
 use server_core::queue::names;
 use std::collections::BTreeSet;
@@ -54,13 +53,7 @@ pub(super) fn check(
     step: &QueueStep,
     current: &Declaration,
     desired: &Desired,
-    feature_level: u32,
 ) -> Result<(), String> {
-    if feature_level < QUEUES_LEVEL {
-        return Err(format!(
-            "queues need feature level {QUEUES_LEVEL}, but the cluster is at level {feature_level}"
-        ));
-    }
     parse_name(&step.name)?;
     let Some(queue) = desired.queues.get(&step.name) else { return Ok(()) };
     let config = |name: &str| {
@@ -153,19 +146,18 @@ mod tests {
 
     #[test]
     fn an_invalid_queue_is_reported_with_the_cause() {
-        for (text, level, expected) in [
-            ("topics = ['a']", 2, "feature level 3"),
-            ("topics = ['x']", 3, "there is no topic x"),
-            ("topics = ['a']\nconfig.lock_ms = 1", 3, "must be 100 to"),
-            ("topics = ['a']\nconfig.preallocate = true", 3, "no setting"),
-            ("topics = ['a']\nconfig.dead_letter_topic = 'a'", 3, "own topics"),
-            ("topics = ['a']\nconfig.dead_letter_topic = 'b'", 3, "is compacted"),
-            ("topics = ['a']\noffsets.a.1 = 7", 3, "no partition 1"),
+        for (text, expected) in [
+            ("topics = ['x']", "there is no topic x"),
+            ("topics = ['a']\nconfig.lock_ms = 1", "must be 100 to"),
+            ("topics = ['a']\nconfig.preallocate = true", "no setting"),
+            ("topics = ['a']\nconfig.dead_letter_topic = 'a'", "own topics"),
+            ("topics = ['a']\nconfig.dead_letter_topic = 'b'", "is compacted"),
+            ("topics = ['a']\noffsets.a.1 = 7", "no partition 1"),
         ] {
             let current = Declaration::default();
             let desired = parse(text);
             let steps = diff(&current, &desired, false).unwrap();
-            let problem = check(&steps[0], &current, &desired, level).unwrap_err();
+            let problem = check(&steps[0], &current, &desired).unwrap_err();
             assert!(problem.contains(expected), "{text}: {problem}");
         }
     }

@@ -132,7 +132,7 @@ impl Plan<'_> {
             ),
             ApplyStep::Queue(step) => (
                 format!("queue {}: ", step.name),
-                vec![queues::check(step, self.current, self.desired, limits.feature_level)],
+                vec![queues::check(step, self.current, self.desired)],
             ),
             ApplyStep::Manual => return Vec::new(),
         };
@@ -284,7 +284,7 @@ mod tests {
         let current = &toml::from_str(&(topic("old", 2, 1, "") + "[users.ada]")).unwrap();
         let desired = &toml::from_str(desired).unwrap();
         let differences = &diff(current, desired, false).unwrap();
-        let limits = ClusterLimits { brokers: 3, feature_level: 2 };
+        let limits = ClusterLimits { brokers: 3, feature_level: 7 };
         Plan { current, desired, differences }.invalid_values(limits)
     }
 

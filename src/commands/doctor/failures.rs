@@ -4,7 +4,7 @@
 
 use super::{Finding, Level};
 use crate::cli::size::Size;
-use crate::commands::what_if::{UNSUPPORTED, is_unsupported, subject};
+use crate::commands::what_if::subject;
 use client::Client;
 use copy::text::first_names;
 use protocol::api::{ClusterView, FailureScenario, RepairOutlook};
@@ -20,9 +20,6 @@ pub(super) async fn check(client: &Client, view: &ClusterView) -> Vec<Finding> {
     }
     match client.what_if(&[], &[]).await {
         Ok(report) => check_scenarios(report.scenarios, view.brokers.len()),
-        Err(error) if is_unsupported(&error) => {
-            vec![note(format!("not checked: {UNSUPPORTED}"), "upgrade the brokers")]
-        }
         Err(error) => vec![Finding::not_checked(FAILURES, error.into())],
     }
 }

@@ -4,8 +4,8 @@ use super::{Finding, Level};
 use crate::cli::size::Size;
 use client::{Call, Client};
 use protocol::api::ClusterView;
-use server_core::memory::LimitSource;
 use server_core::fan_out::join_all;
+use server_core::memory::LimitSource;
 use server_core::memory::MemoryLimit;
 use server_core::process;
 
@@ -48,7 +48,7 @@ pub(super) async fn check_brokers(client: &Client, view: &ClusterView) -> Vec<Fi
                     judged.push(usage);
                     continue;
                 }
-                let advice = "brokers report their memory from version 0.5 on";
+                let advice = "a broker reports its memory only on Linux and macOS";
                 (Level::Note, "its metrics do not include its memory".to_owned(), advice)
             }
             Err(error) => {

@@ -43,7 +43,7 @@ pub(super) async fn connect_source(
     if cluster.is_listener_of(target.cluster_id()) {
         return Err(same_cluster_failure(from));
     }
-    Ok(Source::from_kafka(cluster, target)?)
+    Ok(Source::from_kafka(cluster))
 }
 
 /// Returns whether `--from` names a cluster that is read over the Kafka protocol.

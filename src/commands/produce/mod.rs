@@ -65,7 +65,6 @@ pub(crate) async fn run(
     }
     client.discover().await?;
     let topic = topic::describe_existing(client, &name).await?;
-    args.schedule.check_supported(client).await?;
     let partition_count = u32::try_from(topic.partitions.len())
         .expect("a topic has at most PARTITIONS_MAX partitions");
     let fixed = args.partition.and_then(PartitionChoice::number);

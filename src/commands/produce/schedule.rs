@@ -4,7 +4,7 @@ use crate::cli::duration;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use client::Client;
-use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
+use protocol::levels::FLOOR_LEVEL;
 use protocol::timestamp;
 use std::time::Duration;
 
@@ -25,21 +25,5 @@ impl Schedule {
     pub(super) fn delivery_time(self, now_ms: i64) -> Option<i64> {
         let delay_ms = self.delay.map(|delay| i64::try_from(delay.as_millis()).unwrap_or(i64::MAX));
         self.deliver_at.or(delay_ms.map(|delay_ms| now_ms.saturating_add(delay_ms)))
-    }
-
-    /// Fails if the cluster would ignore the delivery time.
-    pub(super) async fn check_supported(self, client: &Client) -> Result<(), Failure> {
-        if self.deliver_at.is_none() && self.delay.is_none() {
-            return Ok(());
-        }
-        let level = client.cluster().await?.feature_level;
-        if level >= QUEUE_EXTENSIONS_LEVEL {
-            return Ok(());
-        }
-        let message = format!(
-            "scheduled delivery needs feature level {QUEUE_EXTENSIONS_LEVEL}, but the cluster is at level {level}"
-        );
-        Err(Failure::new(Exit::Conflict, message)
-            .hint("upgrade all nodes, then run `ottla cluster finalize`"))
     }
 }

@@ -22,7 +22,6 @@ use clap::Subcommand;
 use client::{Client, TopicName};
 use protocol::ErrorKind;
 use protocol::api::QueueSummary;
-use protocol::levels::QUEUES_LEVEL;
 use server_core::coordinator::GroupName;
 
 /// The subcommands of `ottla queue`.
@@ -90,9 +89,7 @@ pub(crate) async fn run(
         QueueCommand::Reset(args) => reset::run(args, client, output).await,
     };
     match result {
-        Err(failure) if failure.exit == Exit::NotFound => {
-            Err(explain_not_found(failure, client).await)
-        }
+        Err(failure) if failure.exit == Exit::NotFound => Err(explain_not_found(failure)),
         result => result,
     }
 }
@@ -103,17 +100,9 @@ pub(crate) fn parse_name(text: &str) -> Result<String, String> {
     Ok(name.as_str().to_owned())
 }
 
-/// Adds a hint for a missing queue or topic. A broker of an earlier release does not know the
-/// routes at all.
-async fn explain_not_found(failure: Failure, client: &Client) -> Failure {
-    let level = client.cluster().await.map_or(QUEUES_LEVEL, |cluster| cluster.feature_level);
-    if level < QUEUES_LEVEL {
-        let message = format!(
-            "queues need feature level {QUEUES_LEVEL}, but the cluster is at level {level}"
-        );
-        Failure::new(Exit::Conflict, message)
-            .hint("upgrade all nodes, then run `ottla cluster finalize`")
-    } else if failure.error_code == Some(ErrorKind::UnknownQueue.row().code) {
+/// Adds a hint for a missing queue or topic.
+fn explain_not_found(failure: Failure) -> Failure {
+    if failure.error_code == Some(ErrorKind::UnknownQueue.row().code) {
         failure.hint("`ottla queue list` shows the existing queues")
     } else if failure.error_code == Some(ErrorKind::UnknownTopic.row().code) {
         failure

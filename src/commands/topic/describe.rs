@@ -40,7 +40,7 @@ pub(super) async fn run(
     let records_of = |partition: &PartitionView| match &counts {
         Ok(counts) => counts.iter().find(|it| it.partition == partition.partition)?.records,
         Err(error) if error.code() == Some(ErrorKind::PartitionBroken.row().code) => None,
-        // A broker of an earlier release cannot count.
+        // The offsets give an upper bound.
         Err(_) => Some(partition.high_watermark?.saturating_sub(partition.log_start_offset?)),
     };
     let records: Vec<Option<u64>> = topic.partitions.iter().map(records_of).collect();

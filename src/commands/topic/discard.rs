@@ -43,10 +43,7 @@ pub(crate) struct DiscardArgs {
 struct Discarded {
     #[serde(flatten)]
     all: Offsets,
-    /// A broker of an earlier release reports neither of these.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    offsets: Option<Vec<Offsets>>,
-    #[serde(default)]
+    offsets: Vec<Offsets>,
     notes: Vec<String>,
 }
 
@@ -69,12 +66,7 @@ pub(super) async fn run(
     );
     output.confirm(yes, &question).await?;
     let path = format!("/v1/topics/{name}/partitions/{partition}/discard");
-    // A broker of an earlier release rejects the unknown field.
-    let body = if force {
-        json!({ "offset": offset, "force": true })
-    } else {
-        json!({ "offset": offset })
-    };
+    let body = json!({ "offset": offset, "force": force });
     let call = Call::new(Method::POST, path).json(&body).repeatable();
     let discarded: Discarded = match output.with_spinner("discarding", client.call(&call)).await {
         Err(error) if error.error_cause() == Some(ErrorCause::NeedsForce) => {
@@ -82,10 +74,9 @@ pub(super) async fn run(
         }
         response => response?.json()?,
     };
-    output.done(&discarded, |Discarded { all, offsets, .. }| {
-        let ranges = offsets.as_deref().unwrap_or(std::slice::from_ref(all)).iter();
+    output.done(&discarded, |Discarded { offsets, .. }| {
         let ranges: Vec<_> =
-            ranges.map(|it| format!("{} to {}", it.first_offset, it.last_offset)).collect();
+            offsets.iter().map(|it| format!("{} to {}", it.first_offset, it.last_offset)).collect();
         if ranges.is_empty() {
             format!("{name} partition {partition}: replaced damaged entries; no offsets were lost")
         } else {

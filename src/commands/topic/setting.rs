@@ -9,7 +9,7 @@ pub(super) struct Setting {
     /// The name of the setting.
     pub(super) name: String,
     /// The value of the setting, which may be empty and may contain `=`. Units are already
-    /// converted, because older brokers reject them.
+    /// converted.
     pub(super) value: String,
 }
 

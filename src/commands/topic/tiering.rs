@@ -42,7 +42,7 @@ impl TopicTiering {
             Err(error) if is_tiered => {
                 tiering.warnings.push(format!("the state of tiered storage is unknown: {error}"));
             }
-            // A broker of an earlier release does not have the route.
+            // A topic that is not tiered has nothing to report.
             Err(_) => {}
         }
         // Two brokers can report a partition while its leader changes.

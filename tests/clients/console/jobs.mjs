@@ -167,9 +167,9 @@ async function copies(page, base, inspect) {
 
 /** @param {Page} page @param {string} base */
 async function lowerFeatureLevel(page, base) {
-    await page.route('**/scheduled?*', (route) => route.fulfill({ status: 409, json: { message: 'this needs feature level 6' } }));
+    await page.route('**/scheduled?*', (route) => route.fulfill({ status: 409, json: { message: 'the request was refused' } }));
     await page.goto(`${base}/#/queues/mailer`);
-    await page.getByText('The scheduled jobs cannot be listed: this needs feature level 6').waitFor();
+    await page.getByText('The scheduled jobs cannot be listed: the request was refused').waitFor();
     assert.equal(await page.getByRole('alert').count(), 0);
 }
 

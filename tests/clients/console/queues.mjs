@@ -141,26 +141,6 @@ async function deadRecords(page, base, inspect) {
     await links.getByText('prints-0 at 49').waitFor();
 }
 
-/** Removes the fields that a node below feature level 4 does not know from its responses.
- * @param {Page} page @param {string} base */
-async function olderNode(page, base) {
-    const isNewer = (/** @type {string} */ field) => ['oldest_ready_age_ms', 'scheduled', 'delay_ms', 'next_due_at'].includes(field);
-    await page.route(/\/v1\/queues(\/\w+)?$/, async (route) => {
-        const body = JSON.stringify(await api(route.request().url()), (field, value) => (isNewer(field) ? undefined : value));
-        await route.fulfill({ contentType: 'application/json', body });
-    });
-    for (const [route, text] of [
-        ['overview', /^sorter\s*5 ready records$/],
-        ['topics/letters/consumers', /^unknown$/],
-        ['queues/printer', 'cannot list dead records'],
-    ]) {
-        await page.goto(`${base}/#/${route}`);
-        await page.getByText(text).waitFor();
-        assert.doesNotMatch(await page.locator('main').innerText(), /undefined|NaN/);
-    }
-    await page.unrouteAll({ behavior: 'wait' });
-}
-
 /** `accessible` checks the page that is currently shown. */
 export async function queues(browser, ottla, accessible) {
     const { base, stop } = await startNode(ottla);
@@ -200,7 +180,6 @@ export async function queues(browser, ottla, accessible) {
         await shownWhereGroupsAre(page, base, accessible);
         await scheduling(page, base, accessible);
         await deadRecords(page, base, accessible);
-        await olderNode(page, base);
     } finally {
         await page.context().close();
         await stop();

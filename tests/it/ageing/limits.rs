@@ -6,18 +6,10 @@ use futures::{StreamExt, stream};
 use serde_json::{Value, json};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_coordinator_warns_before_it_is_full_and_holds_more_groups_after_an_upgrade() {
-    // The fourth node has no replica of the coordinator, so it must ask the others.
-    let options = Options::three("segment").with_flag("--coordinators", 1);
-    let mut cluster = Cluster::start(options.with_flag("--feature-level", 5)).await;
+async fn a_coordinator_warns_before_it_is_full_and_then_refuses_new_groups() {
+    // The second node has no replica of the coordinator, so it must ask the first.
+    let mut cluster = Cluster::start(Options::with_nodes(1).with_flag("--coordinators", 1)).await;
     cluster.create_topic("t", 1, json!({})).await;
-    // The nodes are upgraded, and the cluster stays at its level.
-    cluster.options.flags.truncate(cluster.options.flags.len() - 2);
-    for index in 0..3 {
-        cluster.terminate(index).await;
-        cluster.start_node(index);
-        cluster.wait_until_healthy().await;
-    }
     let node = cluster.http(0);
     let offsets = json!({"offsets": [{"topic": "t", "partition": 0, "offset": 0}]});
     let commit = async |number: u32| {
@@ -37,38 +29,26 @@ async fn a_coordinator_warns_before_it_is_full_and_holds_more_groups_after_an_up
         health["warnings"].to_string().contains("consumer groups")
     };
 
-    commit_all(0..799).await;
+    commit_all(0..7999).await;
     assert!(!warns(&cluster, 0).await);
-    commit_all(799..800).await;
+    commit_all(7999..8000).await;
     let gauges =
-        ["ottla_limit_used{limit=\"groups\"} 800", "ottla_limit_max{limit=\"groups\"} 1000"];
+        ["ottla_limit_used{limit=\"groups\"} 8000", "ottla_limit_max{limit=\"groups\"} 10000"];
     node.wait_for_metrics(&gauges).await;
     cluster.join();
     cluster.wait_until_healthy().await;
-    eventually("node 4 warns", async || warns(&cluster, 3).await.then_some(())).await;
+    eventually("node 2 warns", async || warns(&cluster, 1).await.then_some(())).await;
     let doctor = String::from_utf8(run_on_node(&cluster, 0, &["doctor"]).await.stdout).unwrap();
-    let warning = "coordinator 0 has 800 of at most 1000 consumer groups (80 %); delete unused";
+    let warning = "coordinator 0 has 8000 of at most 10000 consumer groups (80 %); delete unused";
     assert!(doctor.contains(warning), "{doctor}");
-    commit_all(800..1000).await;
-    assert_eq!(commit(1000).await, 429);
+    commit_all(8000..10_000).await;
+    assert_eq!(commit(10_000).await, 429);
 
-    eventually("the upgrade is finalized", async || {
-        (http::send(node.line("POST /v1/cluster/finalize", &Value::Null)).await.0 == 200)
-            .then_some(())
-    })
-    .await;
-    eventually("the limit is raised", async || (commit(1000).await < 300).then_some(())).await;
-    commit_all(1001..1200).await;
     // A replay of the log must refuse and accept the same commits.
-    for index in 0..3 {
-        cluster.kill(index);
-        cluster.start_node(index);
-    }
+    cluster.kill(0);
+    cluster.start_node(0);
     cluster.wait_until_healthy().await;
-    for index in 0..3 {
-        cluster.http(index).wait_for_metrics(&["ottla_limit_used{limit=\"groups\"} 1200"]).await;
-    }
-    assert!(!warns(&cluster, 0).await);
+    cluster.http(0).wait_for_metrics(&["ottla_limit_used{limit=\"groups\"} 10000"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

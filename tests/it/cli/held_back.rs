@@ -109,13 +109,3 @@ async fn routes_name_the_transaction_that_limits_their_answer() {
         assert_eq!(site.call(line, body).await.get("held_back"), None, "{line}");
     }
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_below_feature_level_4_names_the_offset_of_the_transaction() {
-    let site = Site::start(1, &["--feature-level", "3"]).await;
-    let _producer = site.write_transactions().await;
-    for line in ["search t plain", "topic describe t"] {
-        let stderr = site.run(line).await.stderr;
-        assert!(stderr.contains(&format!("{WARNING}\n")), "{line}: {stderr}");
-    }
-}

@@ -35,7 +35,7 @@ pub async fn fill(deployment: &Deployment) -> Value {
 /// Returns whether the cluster's feature level includes transactions and queues.
 async fn has_queues(deployment: &Deployment) -> bool {
     let level = deployment.get("/v1/cluster").await["feature_level"].as_u64();
-    level >= Some(protocol::levels::QUEUES_LEVEL.into())
+    level >= Some(3)
 }
 
 /// Returns two requests that must be stored once, however often they are sent.

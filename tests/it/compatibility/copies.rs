@@ -30,34 +30,34 @@ async fn start_site(binary: &Binary, archive: Option<(&[u8], &str)>) -> (Site, D
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_and_mirrors_written_by_b5cbde0_can_be_continued() {
-    assert_copies_continue("b5cbde0").await;
+    assert_copies_continue("b5cbde0", 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_and_mirrors_written_by_0ca5845a_can_be_continued() {
-    assert_copies_continue("0ca5845a").await;
+    assert_copies_continue("0ca5845a", 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_and_mirrors_written_by_e3ae931c_can_be_continued() {
-    assert_copies_continue("e3ae931c").await;
+    assert_copies_continue("e3ae931c", 5).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_and_mirrors_written_by_1acc75d7_can_be_continued() {
-    assert_copies_continue("1acc75d7").await;
+    assert_copies_continue("1acc75d7", 6).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_and_mirrors_written_by_5a6de9b2_can_be_continued() {
-    assert_copies_continue("5a6de9b2").await;
+    assert_copies_continue("5a6de9b2", 7).await;
 }
 
 async fn has_level(site: &Site, level: u64) -> bool {
     site.get("/v1/cluster").await["feature_level"].as_u64() >= Some(level)
 }
 
-async fn assert_copies_continue(release: &str) {
+async fn assert_copies_continue(release: &str, level: u32) {
     let archive = std::fs::read(release_dir(release).join("copies.tar.zst")).unwrap();
     let ((source, _source_files), (target, _target_files), fresh) = tokio::join!(
         async { start_site(&Binary::current(), Some((&archive, "source"))).await },
@@ -71,7 +71,7 @@ async fn assert_copies_continue(release: &str) {
         2
     );
     source.run_ok(&format!("backup verify {location}")).await;
-    let has_level_five = has_level(&source, 5).await;
+    let has_level_five = level >= 5;
     // Such a backup records that it ends inside a transaction, which holds the offsets of groups
     // back.
     let flags = if has_level_five { "--latest-offsets billing" } else { "" };
@@ -95,7 +95,7 @@ async fn assert_copies_continue(release: &str) {
         assert_eq!(fresh.partition("ledger", 0).await.records[0]["value"], "committed");
         assert_eq!(fresh.get("/v1/queues/q").await["partitions"][0]["start_offset"], 1);
     }
-    if has_level(&source, 6).await {
+    if level >= 6 {
         let listed = fresh.get("/v1/queues/q/scheduled").await;
         let has_job = |offset: u64| {
             listed["jobs"].as_array().unwrap().iter().any(|it| it["offset"] == offset)

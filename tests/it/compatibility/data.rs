@@ -4,6 +4,8 @@ use super::contents::{self, PASSWORD, append, idempotent_requests};
 use super::deployment::{Binary, Deployment, Layout};
 use super::{level_five, level_seven, level_six, unfinished};
 use crate::harness::records::now_ms;
+use crate::harness::{eventually, http};
+use protocol::levels::FLOOR_LEVEL;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::fs;
@@ -72,11 +74,12 @@ async fn assert_opens_without_loss(release: Release, layout: Layout) {
     }
     assert_contains(&contents::read_contents(&deployment).await, expected, "contents");
     let level = deployment.get("/v1/cluster").await["feature_level"].take();
-    assert_eq!(level, feature_level, "it can be rolled back");
+    assert_eq!(level, FLOOR_LEVEL, "it can be rolled back to that level's release");
     assert_eq!(deployment.compare(&[]).await["differing"], 0);
     for request in idempotent_requests(&deployment, client_state) {
         deployment.send(request).await;
     }
+    check_other_content_is_refused(&deployment).await;
     let producer = deployment.call(Method::POST, "/v1/producers", &json!({})).await;
     assert_ne!(producer["producer_id"], client_state["producer_id"]);
     if deployment.is_secure() {
@@ -110,6 +113,9 @@ async fn assert_opens_without_loss(release: Release, layout: Layout) {
         level_five::check_schedule(&deployment, client_state["due_ms"].as_i64().unwrap()).await;
         level_five::check_schemas(&deployment, &client_state["schema"]).await;
     }
+    if feature_level == 5 {
+        level_five::check_restorable(&deployment).await;
+    }
     if feature_level >= 6 {
         level_six::check_jobs(&deployment).await;
         let deleted_topic_id = client_state["deleted_topic_id"].as_str().unwrap();
@@ -121,6 +127,42 @@ async fn assert_opens_without_loss(release: Release, layout: Layout) {
         level_seven::check_reset(&deployment, kept).await;
         level_seven::check_history(&deployment, kept, opened_ms).await;
     }
+}
+
+/// A key that was stored without a fingerprint must not hide the records of another request.
+async fn check_other_content_is_refused(deployment: &Deployment) {
+    let request = deployment.request(Method::POST, "/v1/topics/orders/partitions/0/records");
+    let request = request.header("idempotency-key", "order-17");
+    let response = request.json(&json!({ "records": [{ "value": "other" }] })).send().await;
+    assert_eq!(response.unwrap().json::<Value>().await.unwrap()["error_code"], 42209);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_cluster_serves_nothing_while_a_broker_is_absent_until_it_is_finalized() {
+    let layout = Layout::ALL[1];
+    let mut deployment = Deployment::prepare(Binary::current(), layout);
+    unpack(&deployment, &fs::read(layout.file("86fdaec", "tar.zst")).unwrap());
+    for node in [0, 1] {
+        deployment.cluster.start_node_with(node, deployment.server_command(node));
+    }
+    let node = deployment.cluster.http(0);
+    eventually("the node names the step", async || {
+        let response = deployment.request(Method::GET, "/readyz").send().await.ok()?;
+        response.text().await.ok()?.contains("ottla cluster finalize").then_some(())
+    })
+    .await;
+    let append = "POST /v1/topics/trimmed/records?timeout_ms=200";
+    let records = json!({ "records": [{ "value": "new" }] });
+    let (status, refusal) = http::send(node.line(append, &records)).await;
+    assert_eq!(status, 503, "{refusal}");
+    assert_eq!(deployment.get("/v1/cluster").await["feature_level"], 1);
+
+    assert_eq!(deployment.run_json("cluster finalize").await["feature_level"], FLOOR_LEVEL);
+    let appended = contents::append(&deployment, "trimmed/records", records["records"].clone());
+    assert_eq!(appended.await["offsets"][0]["offset"], 6);
+    deployment.start_nodes(&[2]).await;
+    deployment.cluster.wait_until_healthy().await;
+    assert_eq!(deployment.compare(&[]).await["differing"], 0);
 }
 
 pub fn unpack(deployment: &Deployment, archive: &[u8]) {

@@ -1,8 +1,9 @@
 //! What feature levels 4 and 5 add to a fixture: scheduled jobs, schemas, packs and tiered objects.
 
 use super::contents::{append, create_retained_topic};
-use super::deployment::Deployment;
+use super::deployment::{Deployment, TIER_DIR};
 use super::unfinished::{receive, seal_segments};
+use crate::copies::site::Site;
 use crate::harness::eventually;
 use crate::harness::records::now_ms;
 use crate::kafka::transactions::session::{COMMITTED, Session, UNCOMMITTED};
@@ -129,4 +130,18 @@ pub async fn check_repacked(deployment: &Deployment) {
 pub async fn connect(deployment: &Deployment) -> Session {
     let nodes = deployment.cluster.nodes.iter();
     Session::connect(&nodes.map(|node| node.kafka.clone()).collect::<Vec<_>>()).await
+}
+
+/// Checks that a location without manifests gets them, so that it restores its topics alone.
+pub async fn check_restorable(deployment: &Deployment) {
+    let location = deployment.data().join(TIER_DIR);
+    let target = Site::start(1, &["--tier-location", &deployment.file("second-tier")]).await;
+    let restore = format!("backup restore {}", location.display());
+    eventually("the location describes its objects", async || {
+        (target.run(&format!("{restore} --dry-run")).await.code == 0).then_some(())
+    })
+    .await;
+    let restored = target.run_ok(&restore).await;
+    let topics = target.get("/v1/topics").await;
+    assert!(!topics["topics"].as_array().unwrap().is_empty(), "{restored:?}");
 }

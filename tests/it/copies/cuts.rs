@@ -307,38 +307,3 @@ async fn a_cut_in_a_compacted_range_is_reported() {
     assert_eq!(target.run_ok(&format!("backup restore {path}")).await.stderr, "");
     assert_eq!(target.visible("t", 0).await, "debit credit");
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_below_feature_level_4_is_reported_and_gets_whole_transactions_where_it_can() {
-    let (old, new) = tokio::join!(Site::start(1, &["--feature-level", "3"]), Site::start(1, &[]));
-    let (_old_dir, old_path) = backup_dir();
-    let (_new_dir, new_path) = backup_dir();
-    old.run_ok("topic create from-old -p 1").await;
-    let transaction = json!({ "records": [{ "topic": "from-old", "value": "whole" }] });
-    old.call("POST /v1/transactions", transaction).await;
-    old.wait_for_end_offset("from-old", 0, 2).await;
-    let stderr = old.run_ok(&format!("backup create {old_path}")).await.stderr;
-    assert!(stderr.contains("the source is below feature level 4"), "{stderr}");
-    let plan = new.run_ok(&format!("backup restore {old_path} --dry-run")).await;
-    assert!(plan.plan_contains("no transaction boundaries for from-old-0"), "{plan:?}");
-    let stderr = new.run_ok(&old.mirror_command("--once")).await.stderr;
-    assert!(stderr.contains("the source is below feature level 4"), "{stderr}");
-    assert_eq!(new.visible("from-old", 0).await, "whole");
-
-    new.run_ok("topic create t -p 1 -c retention.ms=-1").await;
-    let mut producer = new.transactional_producer("a").await;
-    for values in [[("one", 10), ("two", 20)], [("debit", 30), ("credit", 40)]] {
-        for (value, timestamp) in values {
-            producer.write_at(0, value, timestamp).await;
-        }
-        producer.commit().await;
-    }
-    new.await_markers(6).await;
-    new.run_ok(&format!("backup create {new_path} --topics t")).await;
-    let plan = old.run_ok(&format!("backup restore {new_path} --until 35")).await;
-    assert!(plan.plan_contains("the target is below feature level 4"), "{plan:?}");
-    assert_eq!(old.visible("t", 0).await, "one two");
-    let stderr = old.run_ok(&new.mirror_command("--once --topics t")).await.stderr;
-    assert!(stderr.contains("the target is below feature level 4"), "{stderr}");
-    assert_copied(&new, &old, "t").await;
-}

@@ -155,14 +155,10 @@ async fn a_verification_finds_missing_foreign_and_trimmed_records_over_both_prot
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_source_or_target_is_refused() {
-    let (source, upgrading) =
-        tokio::join!(Site::start(1, &[]), Site::start(1, &["--feature-level=4"]));
-    upgrading.run_failing(&source.migration_command("--once"), 5, "feature level 5").await;
+    let (source, other) = tokio::join!(Site::start(1, &[]), Site::start(1, &[]));
     source.run_failing(&source.migration_command("--once"), 2, "the target cluster itself").await;
-    source
-        .run_failing(&upgrading.migration_command("--once --include users"), 2, "passwords")
-        .await;
-    source.run_failing(&upgrading.mirror_command("--from-config file"), 2, "kafka://").await;
+    source.run_failing(&other.migration_command("--once --include users"), 2, "passwords").await;
+    source.run_failing(&other.mirror_command("--from-config file"), 2, "kafka://").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,39 +8,33 @@ use serde_json::json;
 async fn a_mirror_recognizes_its_copy_after_compaction_and_retention() {
     let source = Site::start(1, &[]).await;
     let settings = "-c cleanup.policy=compact -c delete.retention.ms=100";
-    // At feature level 1 the target records no origins, so only the records can show that a topic
-    // is a copy.
-    for level in ["1", "2"] {
-        let target = Site::start(1, &["--feature-level", level]).await;
-        let [compacted, single, aged] =
-            ["compacted", "single", "aged"].map(|it| format!("{it}-{level}"));
-        for (topic, settings, records) in [
-            (&compacted, settings, "stay=1 gone=1 k=1"),
-            (&single, settings, "k=1"),
-            (&aged, "", "k=1"),
-        ] {
-            source.run_ok(&format!("topic create {topic} {settings}")).await;
-            source.produce(topic, 0, records).await;
-        }
-        let mirror = source.mirror_command(&format!("--once --topics .*-{level}"));
-        target.run_ok(&mirror).await;
-        source.produce(&compacted, 0, "gone k=2").await;
-        source.produce(&single, 0, "k=2").await;
-        source.produce(&aged, 0, "k=2").await;
-        for topic in [&compacted, &single] {
-            // A target at level 1 does not accept this setting.
-            source.run_ok(&format!("topic alter {topic} -c max.compaction.lag.ms=100")).await;
-            source.wait_for_compaction(topic, 0).await;
-            source.run_ok(&format!("topic alter {topic} --delete max.compaction.lag.ms")).await;
-        }
-        target.run_ok(&format!("topic trim {aged} -p 0 --before 1")).await;
-
-        target.run_ok(&mirror).await;
-        assert_copied(&source, &target, &compacted).await;
-        assert_copied(&source, &target, &single).await;
-        let copied = target.partition(&aged, 0).await.records;
-        assert_eq!(copied, source.partition(&aged, 0).await.records[1..]);
+    let target = Site::start(1, &[]).await;
+    let [compacted, single, aged] = ["compacted", "single", "aged"].map(str::to_owned);
+    for (topic, settings, records) in [
+        (&compacted, settings, "stay=1 gone=1 k=1"),
+        (&single, settings, "k=1"),
+        (&aged, "", "k=1"),
+    ] {
+        source.run_ok(&format!("topic create {topic} {settings}")).await;
+        source.produce(topic, 0, records).await;
     }
+    let mirror = source.mirror_command("--once");
+    target.run_ok(&mirror).await;
+    source.produce(&compacted, 0, "gone k=2").await;
+    source.produce(&single, 0, "k=2").await;
+    source.produce(&aged, 0, "k=2").await;
+    for topic in [&compacted, &single] {
+        source.run_ok(&format!("topic alter {topic} -c max.compaction.lag.ms=100")).await;
+        source.wait_for_compaction(topic, 0).await;
+        source.run_ok(&format!("topic alter {topic} --delete max.compaction.lag.ms")).await;
+    }
+    target.run_ok(&format!("topic trim {aged} -p 0 --before 1")).await;
+
+    target.run_ok(&mirror).await;
+    assert_copied(&source, &target, &compacted).await;
+    assert_copied(&source, &target, &single).await;
+    let copied = target.partition(&aged, 0).await.records;
+    assert_eq!(copied, source.partition(&aged, 0).await.records[1..]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -92,9 +86,7 @@ async fn a_mirror_reports_offsets_trimmed_before_they_were_copied() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_never_moves_backwards_in_the_target() {
-    // The source is below feature level 2, so its offsets are read group by group.
-    let (source, target) =
-        tokio::join!(Site::start(1, &["--feature-level", "1"]), Site::start(1, &[]));
+    let (source, target) = tokio::join!(Site::start(1, &[]), Site::start(1, &[]));
     source.run_ok("topic create t").await;
     source.produce("t", 0, "k=1 k=2 k=3 k=4").await;
     source.commit("g", "t", 0, 1).await;

@@ -206,24 +206,6 @@ async fn a_promotion_waits_for_the_start_offsets_of_queues() {
     target.receive_offset(2).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_target_without_queues_gets_the_records_and_a_warning() {
-    let (source, target) =
-        tokio::join!(Site::start(1, &[]), Site::start(1, &["--feature-level", "2"]));
-    let (_dir, path) = backup_dir();
-    source.create_work_queue().await;
-    source.run_ok(&format!("backup create {path}")).await;
-    for line in [format!("backup restore {path}"), source.mirror_command("--once")] {
-        let stderr = target.run_ok(&line).await.stderr;
-        assert!(
-            stderr.contains("skipped 1 queue (q): the target cluster is below feature level 3"),
-            "{stderr}"
-        );
-    }
-    assert_eq!(target.partition("t", 0).await.end, 4);
-    target.run_failing("queue describe q", 5, "feature level 3").await;
-}
-
 /// Returns the counts of the queue `q`, and the reasons of its dead records.
 async fn progress(site: &Site) -> (Value, Vec<Value>) {
     let dead = site.get("/v1/queues/q/dead").await["records"].take();

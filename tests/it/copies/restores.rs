@@ -62,29 +62,25 @@ async fn a_copy_adapts_the_source_settings_to_the_target() {
     source.produce("t", 0, "k=1").await;
     source.commit("g", "t", 0, 1).await;
     source.run_ok(&format!("backup create {location}")).await;
-    // Without claims, only an explicit value keeps the target's default away.
-    let explicit = json!({"min.insync.replicas": "1", "retention.ms": "604800000"});
-    for (level, config) in [("1", explicit), ("2", json!({"min.insync.replicas": "1"}))] {
-        let flags = ["--new-topic-settings", "retention.ms=2000", "--feature-level", level];
-        let target = Site::start(1, &flags).await;
-        for command in [format!("backup restore {location}"), source.mirror_command("--once")] {
-            let planned = target.run_ok(&format!("{command} --dry-run")).await;
-            assert_eq!(target.topic("t").await, None);
-            let output = target.run_ok(&command).await;
-            assert!(
-                output.plan.iter().all(|line| planned.plan.contains(line)),
-                "{planned:?} {output:?}"
-            );
-            assert!(planned.plan_contains("group"), "{planned:?}");
-            for warning in ["1 replica instead of the source's 3", "min.insync.replicas is 1"] {
-                assert!(output.stderr.contains(warning), "{output:?}");
-            }
-            let original = source.topic("t").await.unwrap();
-            let copy = target.topic("t").await.unwrap();
-            assert_eq!(copy.config, config);
-            assert_eq!((copy.partitions, copy.groups), (original.partitions, original.groups));
-            target.run_ok("topic delete t --yes").await;
+    let flags = ["--new-topic-settings", "retention.ms=2000"];
+    let target = Site::start(1, &flags).await;
+    for command in [format!("backup restore {location}"), source.mirror_command("--once")] {
+        let planned = target.run_ok(&format!("{command} --dry-run")).await;
+        assert_eq!(target.topic("t").await, None);
+        let output = target.run_ok(&command).await;
+        assert!(
+            output.plan.iter().all(|line| planned.plan.contains(line)),
+            "{planned:?} {output:?}"
+        );
+        assert!(planned.plan_contains("group"), "{planned:?}");
+        for warning in ["1 replica instead of the source's 3", "min.insync.replicas is 1"] {
+            assert!(output.stderr.contains(warning), "{output:?}");
         }
+        let original = source.topic("t").await.unwrap();
+        let copy = target.topic("t").await.unwrap();
+        assert_eq!(copy.config, json!({"min.insync.replicas": "1"}));
+        assert_eq!((copy.partitions, copy.groups), (original.partitions, original.groups));
+        target.run_ok("topic delete t --yes").await;
     }
 }
 

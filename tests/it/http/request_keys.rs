@@ -136,29 +136,3 @@ async fn a_retry_is_recognized_although_the_topic_would_now_refuse_it() {
     }
     cluster.stop().await;
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn keys_from_an_earlier_feature_level_deduplicate_and_hide_no_other_records() {
-    let mut cluster = Cluster::start_with(1, |config| config.feature_level = 6).await;
-    let client = cluster.client(0);
-    client.create_topic("t", json!({ "partitions": 2 })).await;
-    let (original, other) = (records("a", 6), records("b", 6));
-    let first = places(&client, "k", &original).await;
-    let check = async |client: &Client| {
-        assert_eq!(places(client, "k", &original).await, first);
-        assert_eq!(produce(client, "k", &other).await.1["error_code"], 42209);
-    };
-    check(&client).await;
-
-    cluster.configs[0].feature_level = server_core::config::FEATURE_LEVEL;
-    let client = restart(&mut cluster).await;
-    eventually("the level is raised", async || {
-        send(client.line("POST /v1/cluster/finalize", &Value::Null)).await;
-        cluster.broker(0).cluster().has_topic_ids().then_some(())
-    })
-    .await;
-    grow(&client, 5).await;
-    check(&client).await;
-    assert_eq!(stored_count(&client).await, 6);
-    cluster.stop().await;
-}

@@ -132,31 +132,3 @@ async fn a_stalled_partition_does_not_fail_a_receive_from_the_others() {
     cluster.pause((leader + 2) % 3).await;
     worker.assert_nothing_to_receive().await;
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn queues_are_refused_until_the_upgrade_from_level_2_is_finalized() {
-    let mut cluster = Cluster::prepare(Options { nodes: 1, ..Options::three("segment") });
-    let mut previous_version = cluster.command(0);
-    previous_version.args(["--feature-level", "2"]);
-    cluster.start_node_with(0, previous_version);
-    cluster.wait_until_healthy().await;
-    cluster.terminate(0).await;
-    cluster.start_node(0);
-    cluster.wait_until_healthy().await;
-
-    let worker = worker_on(&cluster, 0);
-    assert_eq!(worker.0.json("/v1/queues").await, json!({"queues": []}));
-    for (line, body) in [
-        ("PUT queues/q", json!({"topics": []})),
-        ("POST queues/q/receive", Value::Null),
-        ("DELETE queues/q", Value::Null),
-    ] {
-        worker.assert_rejected(line, body, "ottla cluster finalize").await;
-    }
-    eventually("the controller knows the new version", async || {
-        let (_, view) = worker.try_call("POST cluster/finalize", Value::Null).await;
-        (view["feature_level"].as_u64()? > 2).then_some(())
-    })
-    .await;
-    assert_every_state(&worker, &create_every_state(&worker).await, 0).await;
-}

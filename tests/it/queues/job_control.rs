@@ -279,16 +279,6 @@ async fn no_request_overlooks_a_job_behind_an_open_transaction() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn changes_of_jobs_wait_for_their_feature_level() {
-    let cluster = Cluster::start_with(1, |config| config.feature_level = 5).await;
-    let worker = Worker(cluster.client(0));
-    worker.create(json!({})).await;
-    schedule(&worker, &[("a", now_ms() + HOUR)]).await;
-    worker.assert_rejected("POST queues/q/scheduled/cancel", at(&[0]), "feature level 6").await;
-    cluster.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_job_that_compaction_has_removed_is_no_longer_counted() {
     let (cluster, worker) = start_with_maintenance(json!({})).await;
     let later = now_ms() + HOUR;

@@ -99,18 +99,6 @@ async fn the_compaction_of_jobs_is_refused_or_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn jobs_are_protected_before_an_upgrade_is_finalized() {
-    let cluster = Cluster::start_with(1, |config| config.feature_level = 5).await;
-    let worker = Worker(cluster.client(0));
-    worker.create(json!({})).await;
-    worker.enqueue(&["plain"]).await;
-    assert_eq!(delete_all_records(&cluster).await, ErrorCode::NONE);
-    schedule(&worker).await;
-    assert_eq!(delete_all_records(&cluster).await, ErrorCode::POLICY_VIOLATION);
-    cluster.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn the_offsets_of_a_share_group_do_not_move_past_jobs() {
     use {alter_share_group_offsets as alter, delete_share_group_offsets as delete};
     let (cluster, worker) = start_with_queue(json!({})).await;

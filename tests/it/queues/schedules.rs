@@ -1,7 +1,6 @@
 //! Records with a delivery time, and the delay of a whole queue.
 
 use super::worker::{HOUR_MS, Worker, each, start_with_queue};
-use crate::harness::embedded::{Cluster, eventually};
 use crate::harness::records::now_ms;
 use crate::kafka::{Connection, produce_request};
 use protocol::batch::{Compression, Record, RecordBatch};
@@ -145,24 +144,5 @@ async fn a_queue_delays_all_its_records_from_their_timestamps() {
         .await;
     worker.call("PATCH queues/q", json!({ "delay_ms": 500 })).await;
     assert_eq!(each(&worker.receive(2).await, "value"), json!(["new", "new"]));
-    cluster.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn schedules_wait_for_their_feature_level() {
-    let cluster = Cluster::start_with(1, |config| config.feature_level = 3).await;
-    let worker = Worker(cluster.client(0));
-    worker.create(json!({})).await;
-    let scheduled = json!({ "records": [{ "value": "x", "deliver_at": now_ms() + DAY_MS }] });
-    worker.assert_rejected("POST topics/t/records", scheduled, "ottla cluster finalize").await;
-    worker
-        .assert_rejected("PATCH queues/q", json!({ "delay_ms": 5 }), "ottla cluster finalize")
-        .await;
-    worker.enqueue(&["x"]).await;
-    worker.settle("reject", &worker.receive(1).await).await;
-    eventually("the record is dead", async || {
-        (worker.describe().await["counts"]["dead"] == 1).then_some(())
-    })
-    .await;
     cluster.stop().await;
 }

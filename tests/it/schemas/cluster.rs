@@ -1,6 +1,6 @@
 //! The registry on several nodes. The fault harness has a workload for it as well.
 
-use super::{ORDER, assert_ids_skip, refusal, register, variant};
+use super::{ORDER, assert_ids_skip, register, variant};
 use crate::copies::site::Site;
 use crate::harness::eventually;
 use crate::harness::http::send;
@@ -48,27 +48,6 @@ async fn all_nodes_agree_on_ids_and_serve_known_ones_without_a_quorum() {
     site.cluster.start_node(1);
     site.cluster.start_node(2);
     assert_eq!(register(&site, "s", ORDER).await, 13);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_registry_begins_when_an_upgrade_is_finalized() {
-    let mut site = Site::start(1, &["--feature-level=4"]).await;
-    let body = json!({"schema": ORDER});
-    let message = refusal(&site, "POST /subjects/s/versions", body, 42205).await;
-    assert!(message.contains("ottla cluster finalize"), "{message}");
-    let topic = |value| json!({"config": {"confluent.value.schema.validation": value}});
-    refusal(&site, "PUT /v1/topics/t", topic("true"), 40002).await;
-    site.call("PUT /v1/topics/t", topic("false")).await;
-
-    site.cluster.terminate(0).await;
-    site.cluster.options.flags.retain(|flag| !flag.starts_with("--feature-level"));
-    site.cluster.start_node(0);
-    eventually("the cluster has the new level", async || {
-        let (_, view) = site.send("POST /v1/cluster/finalize", Value::Null).await;
-        (view["feature_level"].as_u64() > Some(4)).then_some(())
-    })
-    .await;
-    assert_eq!(register(&site, "s", ORDER).await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -53,22 +53,19 @@ fn version(subject: &str, id: u32, schema: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn both_guids_of_a_foreign_schema_resolve_and_the_level_chooses_which_is_handed_out() {
+async fn both_guids_of_a_foreign_schema_resolve_and_the_computed_one_is_handed_out() {
     const COMPUTED: &str = "095d71cf-1255-6b9d-5e33-0ad575b3df5d";
     const OF_RELEASE_0_4: &str = "166177b5-670f-cbe7-b3a1-c65a8410750e";
-    for (flags, handed_out) in [(&["--feature-level=5"][..], OF_RELEASE_0_4), (&[], COMPUTED)] {
-        let site = Site::with_foreign_registry(flags).await;
-        site.store_foreign("SCHEMA", version("s", 7, "\"string\"")).await;
-        site.run_ok("topic alter _schemas -c schema.registry.builtin=true").await;
-        let registered =
-            site.call("POST /subjects/t/versions", json!({"schema": "\"string\""})).await;
-        assert_eq!(registered["guid"], handed_out);
-        site.call("DELETE /subjects/s/versions/1", Value::Null).await;
-        site.call("DELETE /subjects/s/versions/1?permanent=true", Value::Null).await;
-        for guid in [COMPUTED, OF_RELEASE_0_4] {
-            let found = site.get(&format!("/schemas/guids/{guid}")).await;
-            assert_eq!((&found["id"], &found["guid"]), (&json!(7), &json!(handed_out)));
-        }
+    let site = Site::with_foreign_registry(&[]).await;
+    site.store_foreign("SCHEMA", version("s", 7, "\"string\"")).await;
+    site.run_ok("topic alter _schemas -c schema.registry.builtin=true").await;
+    let registered = site.call("POST /subjects/t/versions", json!({"schema": "\"string\""})).await;
+    assert_eq!(registered["guid"], COMPUTED);
+    site.call("DELETE /subjects/s/versions/1", Value::Null).await;
+    site.call("DELETE /subjects/s/versions/1?permanent=true", Value::Null).await;
+    for guid in [COMPUTED, OF_RELEASE_0_4] {
+        let found = site.get(&format!("/schemas/guids/{guid}")).await;
+        assert_eq!((&found["id"], &found["guid"]), (&json!(7), &json!(COMPUTED)));
     }
 }
 

@@ -71,13 +71,11 @@ async fn a_sweep_removes_only_the_garbage_of_its_own_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tiering_needs_its_feature_level_and_one_location_for_all_brokers() {
+async fn tiering_needs_one_location_for_all_brokers() {
     let create = format!("topic create t {EVICTING}");
-    let (without, upgrading) =
-        tokio::join!(Site::start(1, &[]), Site::start(1, &["--feature-level=4"]));
+    let without = Site::start(1, &[]).await;
     without.run_failing(&create, 1, "broker 1 has no --tier-location").await;
-    upgrading.run_failing(&create, 1, "requires feature level 5").await;
-    upgrading.run_ok("topic create t -c remote.storage.enable=false -c local.retention.ms=1").await;
+    without.run_ok("topic create t -c remote.storage.enable=false -c local.retention.ms=1").await;
 
     let (_parent, path) = backup_dir();
     let mut cluster = Cluster::prepare(Options::with_nodes(2));

@@ -1,9 +1,9 @@
 //! Restores from the location alone, and together with a backup that has everything else.
 
-use super::{ONE_OBJECT_EACH, Tiered, files_in, offsets_of, options_at, start_at, with_extension};
+use super::{ONE_OBJECT_EACH, Tiered, files_in, offsets_of, start_at, with_extension};
 use crate::copies::site::{Site, backup_dir};
 use crate::harness::cli::run_at;
-use crate::harness::{Cluster, eventually};
+use crate::harness::eventually;
 use crate::schemas::{assert_ids_skip, register};
 use serde_json::{Value, json};
 use std::fs;
@@ -335,32 +335,6 @@ async fn partitions_and_topics_without_a_manifest_are_named() {
     remove_manifests("0").unwrap();
     let restore = format!("backup restore {backups} --tier-location {location}");
     target.run_failing(&restore, 5, "no manifest").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn objects_of_feature_level_5_become_restorable_without_a_new_upload() {
-    let (parent, _) = backup_dir();
-    let location = parent.path().join("tier");
-    let options = options_at(&location, 1, "segment").with_flag("--feature-level", 5);
-    let site = Site { cluster: Cluster::start(options).await };
-    let mut tiered = Tiered { site, location, _parent: parent };
-    tiered.site.run_ok(&format!("topic create t -p 1 {ONE_OBJECT_EACH}")).await;
-    tiered.site.fill_objects(3).await;
-    let objects = tiered.objects();
-    assert_eq!(files_in(&tiered.location).len(), objects.len() + 1, "more than the marker");
-    let target = Site::start(1, &[]).await;
-    let restore = format!("backup restore {}", tiered.location.display());
-    target.run_failing(&restore, 5, "needs feature level 6").await;
-
-    tiered.site.cluster.options = options_at(&tiered.location, 1, "segment");
-    tiered.restart().await;
-    eventually("the upgrade is finalized", async || {
-        (tiered.site.run("cluster finalize").await.code == 0).then_some(())
-    })
-    .await;
-    tiered.wait_until_restorable(3).await;
-    target.run_ok(&restore).await;
-    assert_eq!((target.offsets_of_t().await, tiered.objects()), (vec![0, 1, 2], objects));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -88,8 +88,6 @@ struct ClientTask {
     pace: OperationSchedule,
     /// The number of the next job of any producer.
     jobs: Arc<AtomicU64>,
-    /// Whether the cluster is known to have schedules and uncounted releases.
-    has_schedules: bool,
     /// Present only in the role [`Role::ShareConsumer`].
     consumer: Option<ShareConsumer>,
 }
@@ -116,7 +114,6 @@ pub(super) fn start(
             rng: seeded_rng(seed, RNG_STREAM_FIRST + u64::from(id)),
             pace: OperationSchedule { interval, next: Instant::now(), stop: stop.subscribe() },
             jobs: Arc::clone(&jobs),
-            has_schedules: false,
         };
         tasks.spawn(task.run(role));
     }
@@ -150,13 +147,6 @@ impl ClientTask {
         sleep(Duration::from_millis(self.rng.random_range(0..PAUSE_MS_MAX))).await;
     }
 
-    async fn has_schedules(&mut self, node: u8) -> bool {
-        if !self.has_schedules {
-            self.has_schedules = self.client.http.has_schedules(node).await == Ok(true);
-        }
-        self.has_schedules
-    }
-
     async fn produce(&mut self, node: u8) {
         let partition = self.rng.random_range(0..PARTITIONS);
         let count = self.rng.random_range(1..=RECORDS_MAX);
@@ -164,7 +154,7 @@ impl ClientTask {
             (0..count).map(|_| self.jobs.fetch_add(1, Ordering::Relaxed)).collect();
         let mut due_ms = BTreeMap::new();
         for job in &jobs {
-            if self.rng.random_ratio(1, 6) && self.has_schedules(node).await {
+            if self.rng.random_ratio(1, 6) {
                 due_ms.insert(*job, wall_ms() + self.rng.random_range(SCHEDULE_MS));
             }
         }
@@ -191,7 +181,7 @@ impl ClientTask {
             self.pause().await;
         }
         for delivery in deliveries {
-            if self.rng.random_ratio(1, 12) && self.has_schedules(node).await {
+            if self.rng.random_ratio(1, 12) {
                 self.client.release_uncounted(node, delivery).await;
             } else if let Some(action) = decide(&mut self.rng, &delivery) {
                 self.settle(action, vec![delivery]).await;

@@ -2,7 +2,6 @@
 //! node has its own runtime, so it can be killed like a process, dropping all its tasks and sockets
 //! at once.
 
-
 use futures::future::{BoxFuture, FutureExt, join_all};
 use raft::transport::HandshakeRejection;
 use raft::transport::{ClusterSecret, Handler, HandlerResult, Hello, Request};

@@ -3,7 +3,6 @@
 
 use super::principal::Principal;
 use protocol::api::{GroupView, MemberView};
-use protocol::levels::PATTERN_SUBSCRIPTIONS_LEVEL;
 use server_core::coordinator::Subscription;
 use server_core::error::Error;
 use server_core::metadata::{Image, Queue};
@@ -12,19 +11,10 @@ use server_core::security::{Operation, ResourceKind};
 impl Principal {
     /// Checks that the client may read the topics that a subscription names.
     ///
-    /// The coordinator limits a pattern to the topics that the member's user may describe. Below
-    /// feature level 2 it may run a release that does not, so a pattern then requires permission to
-    /// read all topics.
-    pub fn check_subscription(
-        &self,
-        image: &Image,
-        subscription: &Subscription,
-    ) -> Result<(), Error> {
+    /// The coordinator limits a pattern to the topics that the member's user may describe.
+    pub fn check_subscription(&self, subscription: &Subscription) -> Result<(), Error> {
         if let Subscription::Manual(partitions) = subscription {
             return self.check_partitions(Operation::Read, partitions);
-        }
-        if subscription.pattern().is_some() && !image.has_level(PATTERN_SUBSCRIPTIONS_LEVEL) {
-            self.check_topic(Operation::Read, "*")?;
         }
         self.check_topics(Operation::Read, subscription.named().into_iter().flatten())
     }

@@ -381,22 +381,12 @@ impl Access {
 
     /// Deletes a user with its tokens, ACLs and quotas, and revokes its certificates. The user may
     /// exist in ACLs or quotas only.
-    ///
-    /// Below feature level 2 the cluster cannot revoke certificates, so the denials and quotas that
-    /// restrict them stay.
     #[boxed]
     pub async fn remove_user(&self, name: UserName, deadline: Instant) -> Result<(), Error> {
         if !self.table().mentions(&name) {
             return Err(Error::new(ErrorKind::NotFound, format!("no user {name}")));
         }
-        self.change(AccessChange::SetUser { name: name.clone(), change: None }, deadline).await?;
-        // These remain only if the leader could not propose `DeleteUser`.
-        let remove: Vec<Rule> =
-            self.table().rules_of(&name).filter(|rule| rule.allows()).cloned().collect();
-        if remove.is_empty() {
-            return Ok(());
-        }
-        self.change(AccessChange::AlterRules { add: Vec::new(), remove }, deadline).await
+        self.change(AccessChange::SetUser { name, change: None }, deadline).await
     }
 
     /// Adds the ACLs in `add` and deletes those in `remove`.

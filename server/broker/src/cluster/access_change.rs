@@ -1,6 +1,5 @@
 //! Changes to users, tokens, ACLs and quotas.
 
-use protocol::levels::DELETED_USERS_LEVEL;
 use serde::{Deserialize, Serialize};
 use server_core::metadata::{Command, Image, UserChange};
 use server_core::security::quota::{Quota, QuotaOwner};
@@ -43,12 +42,12 @@ impl AccessChange {
     /// Returns the metadata command that applies this change.
     pub(super) fn command(&self, image: &Image) -> Command {
         match self.clone() {
-            Self::SetUser { name, change: None } if image.has_level(DELETED_USERS_LEVEL) => {
+            Self::SetUser { name, change: None } => {
                 Command::DeleteUser { name, at_ms: jiff::Timestamp::now().as_millisecond() }
             }
-            Self::SetUser { name, change } => {
+            Self::SetUser { name, change: Some(change) } => {
                 let previous = image.access().user(&name).cloned().unwrap_or_default();
-                Command::SetUser { name, user: change.map(|change| previous.with(&change)) }
+                Command::SetUser { name, user: Some(previous.with(&change)) }
             }
             Self::AlterRules { add, remove } => Command::ChangeRules { add, remove },
             Self::SetToken { hash, token } => Command::SetToken { hash, token },

@@ -2,7 +2,6 @@
 
 use super::request::count;
 use crate::planner::requests::REPLICATION_FACTORS;
-use protocol::levels::MANUAL_ASSIGNMENT_LEVEL;
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
@@ -54,9 +53,6 @@ impl ReplicaAssignment {
     /// Checks that it puts each of `partitions` on `factor` different brokers that accept new
     /// replicas.
     pub fn check(&self, image: &Image, partitions: Range<u32>, factor: u32) -> Result<(), Error> {
-        image
-            .require_level(MANUAL_ASSIGNMENT_LEVEL, "a manual replica assignment")
-            .map_err(|message| Error::new(ErrorKind::InvalidSettings, message))?;
         if self.0.len() != partitions.len() {
             let listed = self.0.len();
             let new = partitions.len();

@@ -7,11 +7,10 @@
 use super::Cluster;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use protocol::TopicPartition;
-use protocol::levels::BLOCKERS_LEVEL;
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use server_core::fan_out::join_all;
-use server_core::metadata::{Image, METADATA_GROUP};
+use server_core::metadata::METADATA_GROUP;
 use server_core::tasks::boxed;
 use server_core::transaction::TransactionalId;
 use std::collections::BTreeMap;
@@ -62,23 +61,18 @@ impl Cluster {
     #[boxed]
     pub async fn blockers(&self, age_min_ms: u64) -> Vec<Blocker> {
         let image = self.image();
-        let queries = image.brokers().map(|it| self.query_blockers(&image, it.id, age_min_ms));
+        let queries = image.brokers().map(|it| self.query_blockers(it.id, age_min_ms));
         let reported = join_all(queries).await.into_iter().flatten().flatten();
         // Two brokers can both claim to lead a partition.
         let distinct: BTreeMap<_, _> = reported.map(|it| (it.at.clone(), it)).collect();
         distinct.into_values().collect()
     }
 
-    async fn query_blockers(
-        &self,
-        image: &Image,
-        broker: NodeId,
-        age_min_ms: u64,
-    ) -> Option<Vec<Blocker>> {
+    async fn query_blockers(&self, broker: NodeId, age_min_ms: u64) -> Option<Vec<Blocker>> {
         if broker == self.router.id() {
             return Some(self.local_blockers(age_min_ms));
         }
-        if !self.is_alive(broker) || image.version_of(broker)?.level < BLOCKERS_LEVEL {
+        if !self.is_alive(broker) {
             return None;
         }
         let deadline = Instant::now() + QUERY_TIMEOUT;

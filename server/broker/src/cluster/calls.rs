@@ -30,6 +30,10 @@ impl Call for Register {
     type Reply = ChangeResult;
     const KIND: u8 = 20;
 
+    fn is_served_below_floor(&self) -> bool {
+        true
+    }
+
     fn is_relayable(&self) -> bool {
         false
     }
@@ -79,36 +83,39 @@ pub(crate) enum Change {
     AlterCluster(BTreeMap<String, Option<String>>),
     /// Changes users, tokens, ACLs or quotas.
     Access(AccessChange),
-    /// Creates a topic on the given brokers. Needs feature level 2.
+    /// Creates a topic on the given brokers.
     CreateAssignedTopic {
         topic: NewTopic,
         assignment: ReplicaAssignment,
     },
-    /// Grows a topic to `count` partitions, with the new ones on the given brokers. Needs feature
-    /// level 2.
+    /// Grows a topic to `count` partitions, with the new ones on the given brokers.
     AddAssignedPartitions {
         name: TopicName,
         count: u32,
         assignment: ReplicaAssignment,
     },
-    /// Creates a claimed topic with exactly the given settings. Needs feature level 2.
+    /// Creates a claimed topic with exactly the given settings.
     CreateCopy {
         topic: NewTopic,
         origin: Origin,
     },
-    /// Changes the origins of copies. Needs feature level 2.
+    /// Changes the origins of copies.
     Origin(OriginChange),
-    /// Creates or changes a queue. Needs feature level 3.
+    /// Creates or changes a queue.
     Queue(QueueChange),
-    /// Deletes a queue. Needs feature level 3.
+    /// Deletes a queue.
     DeleteQueue(String),
-    /// Creates a queue, and fails if a different one has its name. Needs feature level 4.
+    /// Creates a queue, and fails if a different one has its name.
     CreateQueue(QueueChange),
 }
 
 impl Call for Change {
     type Reply = ChangeResult;
     const KIND: u8 = 17;
+
+    fn is_served_below_floor(&self) -> bool {
+        matches!(self, Self::Finalize)
+    }
 
     fn retry_safety(&self) -> RetrySafety {
         RetrySafety::NonIdempotent
@@ -227,8 +234,7 @@ pub(crate) struct ReplicaEnd {
     pub(super) end: u64,
 }
 
-/// Queries whether a broker is shutting down, and which of `peers` it can reach. Requires feature
-/// level 2 of that broker.
+/// Queries whether a broker is shutting down, and which of `peers` it can reach.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Probe {
     pub(super) peers: Vec<NodeId>,

@@ -1,6 +1,6 @@
 //! The certificates of all brokers, for health, for `safe-to-stop` and for safe reloads.
 //!
-//! A broker that does not respond, has no certificate or runs an older version reports nothing.
+//! A broker that does not respond or has no certificate reports nothing.
 
 use super::Cluster;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
@@ -88,8 +88,6 @@ impl Cluster {
             let deadline = Instant::now() + CHECK_TIMEOUT;
             match self.router.call_broker(broker, METADATA_GROUP, CheckTlsFiles, deadline).await {
                 Ok(Ok(problems)) => problems,
-                // An older version rejects the call, and has to stop for its upgrade.
-                Ok(Err(NotServed::Failed(_))) => TlsFileProblems::default(),
                 Ok(Err(_)) | Err(_) => {
                     return vec![format!(
                         "broker {broker} did not answer the check of its TLS files"

@@ -353,6 +353,9 @@ impl Cluster {
             }
             MetadataChangeCall::Change(change) => change,
         };
+        if !change.is_served_below_floor() {
+            image.check_floor()?;
+        }
         let create = |topic, assignment| {
             plan_create(image, snapshot, &self.planning.live.current(), topic, assignment)
         };
@@ -470,6 +473,11 @@ fn is_manual_placement(change: MetadataChangeCall<'_>) -> bool {
 }
 
 fn plan_finalize(image: &Image) -> Result<Plan, Error> {
+    // The recorded versions do not count here: the operator vouches for the absent brokers.
+    if image.is_below_floor() {
+        let command = Command::Finalize { software: Software::floor() };
+        return Ok(Plan::Propose { command, created: None });
+    }
     let versions: Vec<(NodeId, Option<&Software>)> =
         image.brokers().map(|broker| (broker.id, image.version_of(broker.id))).collect();
     let level = |software: Option<&Software>| software.map_or(1, |software| software.level);

@@ -23,7 +23,6 @@ impl Cluster {
         claim: Claim,
         deadline: Instant,
     ) -> Result<Created, Error> {
-        self.image().require_copies()?;
         let origin = origin_of(&claim)?;
         if !claim.validate_only {
             // Otherwise a session that has sent no heartbeat yet would count as expired.
@@ -75,7 +74,6 @@ impl Cluster {
         (session, epochs): (Uuid, Epochs),
         deadline: Instant,
     ) -> Result<(), Error> {
-        self.image().require_copies()?;
         check_epochs(&epochs)?;
         let change = OriginChange::RecordEpochs { topic: self.lookup(name)?.id, session, epochs };
         self.change(Change::Origin(change), deadline).await.map(drop)
@@ -95,7 +93,6 @@ impl Cluster {
     }
 
     async fn change_origin(&self, change: OriginChange, deadline: Instant) -> Result<(), Error> {
-        self.image().require_copies()?;
         self.change_and_propagate(Change::Origin(change), deadline).await.map(drop)
     }
 

@@ -144,7 +144,7 @@ impl Cluster {
         groups
     }
 
-    /// Queries every broker. One that does not respond, or runs an older version, reports nothing.
+    /// Queries every broker. One that does not respond reports nothing.
     pub(super) async fn gather_differences(
         &self,
         image: &Image,
@@ -189,8 +189,6 @@ impl Cluster {
         for broker in brokers.iter().copied().filter(|broker| *broker != self.router.id()) {
             match self.router.call_broker(broker, METADATA_GROUP, GetDistrusted, deadline).await {
                 Ok(Ok(reply)) => distrusted.extend(reply),
-                // An older version rejects the call, and stores no differences.
-                Ok(Err(NotServed::Failed(_))) => {}
                 Ok(Err(_)) | Err(_) => return Err(broker),
             }
         }

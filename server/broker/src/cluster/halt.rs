@@ -90,7 +90,7 @@ pub(crate) async fn check_not_halted(
     Err(io::Error::new(io::ErrorKind::InvalidInput, halt.describe(node.id(), store)))
 }
 
-/// Requests the recoveries that a broker's metadata descends from. Needs feature level 7.
+/// Requests the recoveries that a broker's metadata descends from.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetForks;
 

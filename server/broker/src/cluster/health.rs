@@ -42,7 +42,7 @@ impl Cluster {
         let (status, differing, obstacles) = join3(
             self.gather_status(&image, None),
             self.gather_differences(&image),
-            self.known_obstacles(&image),
+            self.known_obstacles(),
         )
         .await;
         let describe_replica = |(node, group, detail): &(NodeId, GroupId, String)| {

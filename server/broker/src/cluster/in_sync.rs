@@ -4,10 +4,9 @@
 //! request. If it does not respond in time, the result is its last report without the brokers that
 //! are down.
 
-use super::{Cluster, GetStatus};
+use super::Cluster;
 use crate::routing::{Call, Leaders, NotServed, RetrySafety, Serve, Target, plain_messages};
 use parking_lot::Mutex;
-use protocol::levels::IN_SYNC_REPORTS_LEVEL;
 use raft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use server_core::fan_out::join_all;
@@ -23,7 +22,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_millis(200);
 /// Brokers by the Raft group of a partition.
 type BrokersByGroup = BTreeMap<GroupId, Vec<NodeId>>;
 
-/// Requests the in-sync replicas of those of `groups` that the broker leads. Needs feature level 2.
+/// Requests the in-sync replicas of those of `groups` that the broker leads.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetInSync {
     groups: Vec<GroupId>,
@@ -100,26 +99,8 @@ impl Cluster {
             return None;
         }
         let deadline = Instant::now() + REPORT_TIMEOUT;
-        if self.image().has_level(IN_SYNC_REPORTS_LEVEL) {
-            let call = GetInSync { groups };
-            return self
-                .router
-                .call_broker(leader, METADATA_GROUP, call, deadline)
-                .await
-                .ok()?
-                .ok();
-        }
-        // Older brokers can only report all partitions that they lead.
-        let call = GetStatus { groups: None };
-        let mut led = self
-            .router
-            .call_broker(leader, METADATA_GROUP, call, deadline)
-            .await
-            .ok()?
-            .ok()?
-            .groups;
-        led.retain(|status| groups.binary_search(&status.group).is_ok());
-        Some(led.into_iter().map(|status| (status.group, status.in_sync)).collect())
+        let call = GetInSync { groups };
+        self.router.call_broker(leader, METADATA_GROUP, call, deadline).await.ok()?.ok()
     }
 
     /// Returns the in-sync replicas of those of `groups` that this broker leads.

@@ -362,6 +362,8 @@ pub enum Unready {
     NoController(String),
     #[error("{NOT_CAUGHT_UP}")]
     StaleMetadata,
+    #[error("{}", .0.message)]
+    BelowFloor(Error),
     #[error("{0}")]
     OpeningReplicas(String),
     #[error("{name} is stopped: {reason}")]
@@ -399,7 +401,15 @@ impl Cluster {
         } else if !*self.membership.caught_up.borrow() {
             reasons.push(Unready::StaleMetadata);
         }
-        reasons.extend(self.replicas.reconciliation_backlog(&image).map(Unready::OpeningReplicas));
+        match image.check_floor() {
+            Err(error) if *self.membership.caught_up.borrow() => {
+                reasons.push(Unready::BelowFloor(error));
+            }
+            _ => {
+                let backlog = self.replicas.reconciliation_backlog(&image);
+                reasons.extend(backlog.map(Unready::OpeningReplicas));
+            }
+        }
         for (group, reason) in self.router.node().broken() {
             reasons.push(Unready::ReplicaStopped { name: image.name_of(group), reason });
         }

@@ -26,7 +26,7 @@ const LOG_PAUSE_MAX: Duration = Duration::from_mins(1);
 /// The number of characters of a value that a message shows.
 const VALUE_CHARS_MAX: usize = 300;
 
-/// Requests the settings of a broker that must agree. Versions before 0.6 reject it.
+/// Requests the settings of a broker that must agree.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetSharedSettings;
 

@@ -50,6 +50,7 @@ mod clocks;
 mod condition;
 mod differences;
 mod event_clock;
+mod floor;
 mod freshness;
 mod halt;
 mod health;
@@ -92,6 +93,7 @@ pub(crate) use differences::RepairObstacle;
 pub(super) use differences::{
     GetDifferences, GetDistrusted, METADATA_LOG, difference_view, move_obstacle,
 };
+pub(super) use floor::RollCall;
 pub(super) use halt::{GetForks, check_not_halted};
 pub(super) use in_sync::GetInSync;
 pub use membership::Unready;
@@ -381,11 +383,6 @@ impl Cluster {
     /// Returns the metadata of a topic.
     pub fn lookup(&self, name: &TopicName) -> Result<Arc<Topic>, Error> {
         self.image().topic(name).cloned()
-    }
-
-    /// Returns whether all nodes accept topic ids in requests, so that responses may have them.
-    pub fn has_topic_ids(&self) -> bool {
-        self.image().has_level(protocol::levels::TOPIC_IDS_LEVEL)
     }
 
     /// Returns a retriable error to send in place of the not-found `error` if this node has not

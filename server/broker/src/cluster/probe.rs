@@ -6,7 +6,6 @@
 use super::Cluster;
 use super::calls::{GetStatus, Probe, ProbeResponse};
 use crate::routing::{NotServed, Serve, Target};
-use protocol::levels::PROBE_LEVEL;
 use raft::NodeId;
 use server_core::fan_out::join_all;
 use server_core::metadata::{Image, METADATA_GROUP};
@@ -27,8 +26,8 @@ pub(super) struct Survey(pub(super) BTreeMap<NodeId, Report>);
 #[derive(Debug, Default)]
 pub(super) struct Report {
     pub(super) is_stopping: bool,
-    /// The peers that responded to this broker, or `None` if its version cannot check them.
-    pub(super) reached: Option<Vec<NodeId>>,
+    /// The peers that responded to this broker.
+    pub(super) reached: Vec<NodeId>,
 }
 
 impl Survey {
@@ -39,14 +38,12 @@ impl Survey {
 
     /// Returns whether `broker` responded to this node or to any other broker.
     pub(super) fn is_running(&self, broker: NodeId) -> bool {
-        let mut reached = self.0.values().filter_map(|report| report.reached.as_ref());
-        self.0.contains_key(&broker) || reached.any(|peers| peers.contains(&broker))
+        self.0.contains_key(&broker) || self.0.values().any(|it| it.reached.contains(&broker))
     }
 
     /// Returns whether `from` is known to be unable to reach `to`.
     pub(super) fn is_partitioned(&self, from: NodeId, to: NodeId) -> bool {
-        let reached = self.0.get(&from).and_then(|report| report.reached.as_ref());
-        reached.is_some_and(|peers| !peers.contains(&to))
+        self.0.get(&from).is_some_and(|report| !report.reached.contains(&to))
     }
 }
 
@@ -57,13 +54,11 @@ impl Cluster {
         let reports = image.brokers().map(|broker| broker.id).map(|broker| async move {
             let ProbeResponse { is_stopping, reached } = if broker == self.router.id() {
                 self.probe(peers).await
-            } else if image.version_of(broker).is_some_and(|it| it.level >= PROBE_LEVEL) {
+            } else {
                 let probe = Probe { peers: peers.to_vec() };
                 self.router.call_broker(broker, METADATA_GROUP, probe, deadline).await.ok()?.ok()?
-            } else {
-                return self.ping(broker).await.then(|| (broker, Report::default()));
             };
-            Some((broker, Report { is_stopping, reached: Some(reached) }))
+            Some((broker, Report { is_stopping, reached }))
         });
         Survey(join_all(reports).await.into_iter().flatten().collect())
     }

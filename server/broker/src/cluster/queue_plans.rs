@@ -2,7 +2,6 @@
 
 use super::plan::Plan;
 use protocol::TopicName;
-use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
 use serde::{Deserialize, Serialize};
 use server_core::config::share_defaults;
 use server_core::error::{Error, ErrorKind};
@@ -17,8 +16,6 @@ pub(crate) const QUEUES_MAX: usize = 2000;
 /// The maximum number of queues that read one topic. Their smallest shares of state must fit into
 /// one checkpoint of a partition.
 const QUEUES_PER_TOPIC_MAX: usize = 256;
-/// That limit while some leaders may not share the size of a checkpoint among the queues.
-const LEVEL_3_QUEUES_PER_TOPIC_MAX: usize = 16;
 /// The maximum number of topics that one queue reads.
 pub const QUEUE_TOPICS_MAX: usize = 100;
 /// The number of partitions, summed over all queues, that a subscription must not exceed.
@@ -45,7 +42,6 @@ pub(crate) struct QueueChange {
 impl QueueChange {
     /// Returns the queue as it is after the change, if that becomes the next revision of `image`.
     pub(crate) fn applied_to(&self, image: &Image) -> Result<Queue, Error> {
-        image.require_queues()?;
         let id = image.revision() + 1;
         let mut queue = match image.queue(&self.name) {
             Ok(queue) => Queue::clone(queue),
@@ -123,12 +119,7 @@ fn check_subscription(image: &Image, queue: &Queue, topic: Uuid) -> Result<(), E
     check_limit(&format!("topics in queue {}", queue.name), queue.topics.len(), QUEUE_TOPICS_MAX)?;
     let all = || image.queues().map(Arc::as_ref).filter(|it| it.id != queue.id).chain([queue]);
     let readers = all().filter(|it| it.topics.contains_key(&topic)).count();
-    let readers_max = if image.has_level(QUEUE_EXTENSIONS_LEVEL) {
-        QUEUES_PER_TOPIC_MAX
-    } else {
-        LEVEL_3_QUEUES_PER_TOPIC_MAX
-    };
-    check_limit(&format!("queues on topic {name}"), readers, readers_max)?;
+    check_limit(&format!("queues on topic {name}"), readers, QUEUES_PER_TOPIC_MAX)?;
     let topics = all().flat_map(|it| it.topics.keys()).filter_map(|id| image.topic_of(*id));
     let partitions = topics.map(|(_, topic)| topic.partitions.len()).sum();
     check_limit("partitions in all queues", partitions, QUEUE_PARTITIONS_MAX)
@@ -169,11 +160,8 @@ pub(super) fn check_delay(
 }
 
 /// Validates the cluster-wide defaults of share groups.
-pub(super) fn check_share_defaults(image: &Image, text: &str) -> Result<(), Error> {
+pub(super) fn check_share_defaults(text: &str) -> Result<(), Error> {
     let invalid = |message: String| Error::new(ErrorKind::InvalidSettings, message);
-    image
-        .require_level(QUEUE_EXTENSIONS_LEVEL, share_defaults::NAME)
-        .map_err(|error| invalid(error.message))?;
     let defaults = share_defaults::parse(text).map_err(|error| invalid(error.to_string()))?;
     let changes = defaults.into_iter().map(|(name, value)| (name, Some(value))).collect();
     if QueueSettings::default().with(&changes)?.dead_letter_topic.is_some() {

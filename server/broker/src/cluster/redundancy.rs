@@ -9,7 +9,6 @@ use crate::planner::requests::check_exists;
 use crate::planner::{COORDINATOR_REPLICAS as REPLICAS, Goals, racks, what_if};
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use protocol::api::FailureReport;
-use protocol::levels::DISK_SIZES_LEVEL;
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
@@ -22,7 +21,7 @@ use tokio::time::Instant;
 /// The time the controller has to report its obstacles.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Requests the obstacles of the controller's last plan. Requires feature level 7 of that broker.
+/// Requests the obstacles of the controller's last plan.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetObstacles;
 
@@ -84,12 +83,11 @@ impl Cluster {
     }
 
     /// Returns the obstacles of the controller's last plan, which costs no measurement.
-    pub(super) async fn known_obstacles(&self, image: &Image) -> Option<Vec<String>> {
+    pub(super) async fn known_obstacles(&self) -> Option<Vec<String>> {
         let controller = self.controller()?;
         if controller == self.router.id() {
             return Some(self.planning.obstacles.lock().clone());
         }
-        image.version_of(controller).filter(|it| it.level >= DISK_SIZES_LEVEL)?;
         let deadline = Instant::now() + QUERY_TIMEOUT;
         let reply =
             self.router.call_broker(controller, METADATA_GROUP, GetObstacles, deadline).await;

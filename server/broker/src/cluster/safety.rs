@@ -277,9 +277,9 @@ mod tests {
     use super::super::probe::Report;
     use super::*;
 
-    fn survey(reached: &[(u64, Option<&[u64]>)]) -> Survey {
-        let report = |(node, peers): &(u64, Option<&[u64]>)| {
-            let reached = peers.map(|peers| peers.iter().copied().map(NodeId).collect());
+    fn survey(reached: &[(u64, &[u64])]) -> Survey {
+        let report = |(node, peers): &(u64, &[u64])| {
+            let reached = peers.iter().copied().map(NodeId).collect();
             (NodeId(*node), Report { is_stopping: false, reached })
         };
         Survey(reached.iter().map(report).collect())
@@ -288,10 +288,9 @@ mod tests {
     #[test]
     fn replicas_that_cannot_reach_each_other_form_no_majority() {
         let both = [NodeId(1), NodeId(2)];
-        assert_eq!(connected_count(&survey(&[(1, Some(&[1, 2])), (2, Some(&[1, 2]))]), &both), 2);
-        assert_eq!(connected_count(&survey(&[(1, Some(&[1])), (2, Some(&[2]))]), &both), 1);
-        assert_eq!(connected_count(&survey(&[(1, Some(&[1, 2])), (2, Some(&[2]))]), &both), 1);
-        assert_eq!(connected_count(&survey(&[(1, None), (2, None)]), &both), 2, "an older version");
+        assert_eq!(connected_count(&survey(&[(1, &[1, 2]), (2, &[1, 2])]), &both), 2);
+        assert_eq!(connected_count(&survey(&[(1, &[1]), (2, &[2])]), &both), 1);
+        assert_eq!(connected_count(&survey(&[(1, &[1, 2]), (2, &[2])]), &both), 1);
         assert_eq!(connected_count(&survey(&[]), &[]), 0);
     }
 }

@@ -7,7 +7,6 @@ use super::{Cluster, capacity};
 use crate::planner::{BrokerFacts, Condition, Disk, LogFacts, Snapshot, placements};
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use futures::future::join_all;
-use protocol::levels::DISK_SIZES_LEVEL;
 use raft::{Fault, GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use server_core::config::Engine;
@@ -23,8 +22,7 @@ const DISK_TIMEOUT: Duration = Duration::from_millis(250);
 /// The time a broker has to measure logs for a request. A snapshot may wait twice as long.
 pub(super) const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Requests the size of a broker's disk, and of its replicas of `groups`. Requires feature level 7
-/// of that broker.
+/// Requests the size of a broker's disk, and of its replicas of `groups`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetDisk {
     groups: Vec<GroupId>,
@@ -110,7 +108,7 @@ impl Cluster {
     /// Returns a snapshot with the sizes of the disks, which suffices for empty replicas.
     pub(super) async fn snapshot_with_disks(&self, image: &Image) -> Snapshot {
         let mut snapshot = self.snapshot(image);
-        self.add_disks(image, &mut snapshot, BTreeMap::new(), DISK_TIMEOUT).await;
+        self.add_disks(&mut snapshot, BTreeMap::new(), DISK_TIMEOUT).await;
         snapshot
     }
 
@@ -138,13 +136,12 @@ impl Cluster {
             }
             snapshot.logs.insert(placement.group, log);
         }
-        self.add_disks(image, &mut snapshot, incomplete, timeout).await;
+        self.add_disks(&mut snapshot, incomplete, timeout).await;
         snapshot
     }
 
     async fn add_disks(
         &self,
-        image: &Image,
         snapshot: &mut Snapshot,
         mut groups: BTreeMap<NodeId, Vec<GroupId>>,
         timeout: Duration,
@@ -152,8 +149,7 @@ impl Cluster {
         let deadline = Instant::now() + timeout;
         let mut queries = Vec::new();
         for (node, broker) in &mut snapshot.brokers {
-            let is_old = image.version_of(*node).is_some_and(|it| it.level < DISK_SIZES_LEVEL);
-            if broker.condition == Condition::Up && !broker.is_report_late && !is_old {
+            if broker.condition == Condition::Up && !broker.is_report_late {
                 let call = GetDisk { groups: groups.remove(node).unwrap_or_default() };
                 queries.push(async move {
                     (*node, broker, self.query_disk(*node, call, deadline).await)

@@ -37,12 +37,11 @@ pub(super) fn cluster_settings(image: &Image, changes: &Changes) -> Result<Chang
     let mut stored = changes.clone();
     for (name, value) in &mut stored {
         let defaults = check_live(name, value.as_deref()).map_err(invalid)?.new_topic_settings;
-        // An older broker would ignore a value with a unit.
         *value = value.as_deref().map(|value| plain_value(name, value));
         if name == share_defaults::NAME
             && let Some(text) = value
         {
-            check_share_defaults(image, text)?;
+            check_share_defaults(text)?;
         }
         let canonical = topic_settings(image, &defaults.0)?;
         let settings = Settings::of(canonical.clone());

@@ -6,7 +6,6 @@
 
 use super::Comparisons;
 use super::calls::{Condemned, RepairFrom};
-use super::request::explain_old_leader;
 use super::session::all_members;
 use crate::cluster::{RepairObstacle, difference_view};
 use crate::routing::{NotServed, Serve, Target};
@@ -39,9 +38,8 @@ impl Comparisons {
                 "the metadata cannot be repaired in place; replace the broker that differs";
             return Err(Error::new(ErrorKind::PolicyViolation, message));
         }
-        let reply =
-            self.router.route(self, &target, RepairFrom { source, accepts_loss }, deadline).await;
-        let Condemned(nodes) = reply.map_err(|error| explain_old_leader(&target, error))?;
+        let Condemned(nodes) =
+            self.router.route(self, &target, RepairFrom { source, accepts_loss }, deadline).await?;
         let mut repair = ReplicaRepair::default();
         repair.replacing = nodes.iter().map(|node| node.0).collect();
         Ok(repair)

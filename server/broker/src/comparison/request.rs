@@ -2,7 +2,7 @@
 //! between them and a comparison survives a change of the leader.
 
 use super::calls::{ComparePage, Page};
-use super::session::{Effort, OLD_VERSION, Session};
+use super::session::{Effort, Session};
 use super::{Comparisons, is_leading};
 use crate::cluster::{METADATA_LOG, difference_view};
 use crate::routing::{NotServed, Serve, Target};
@@ -47,8 +47,7 @@ impl Comparisons {
         if from.zip(until).is_some_and(|(from, until)| from > until) {
             return Err(Error::new(ErrorKind::InvalidRequest, "`from` is beyond `until`"));
         }
-        let page = self.router.route(self, &target, ComparePage { from, until }, deadline).await;
-        let page = page.map_err(|error| explain_old_leader(&target, error))?;
+        let page = self.router.route(self, &target, ComparePage { from, until }, deadline).await?;
         let mut view = ComparisonPage::default();
         view.records = page.records;
         view.differences = page.differences.iter().map(difference_view).collect();
@@ -132,15 +131,6 @@ fn begins_in(subject: &Subject, is_first_page: bool, page: &Range<u64>) -> bool 
         Subject::State => is_first_page,
         Subject::Records(offsets) => page.contains(&offsets.start),
     }
-}
-
-/// Replaces the retriable error with which an earlier release rejects an unknown call.
-pub(super) fn explain_old_leader(target: &Target, error: Error) -> Error {
-    if error.kind != ErrorKind::NotReady || !error.message.contains("not known to this version") {
-        return error;
-    }
-    let message = format!("upgrade the leader of {}: {OLD_VERSION}", target.name);
-    Error::new(ErrorKind::PolicyViolation, message)
 }
 
 impl Serve<ComparePage> for Comparisons {

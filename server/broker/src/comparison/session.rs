@@ -6,7 +6,6 @@ use super::replica::{BUSY, CATCHING_UP, store_differences};
 use crate::routing::{Call, NotServed, Serve, Target};
 use futures::future::{BoxFuture, join};
 use raft::{Group, Member, NodeId};
-use server_core::error::ErrorKind;
 use server_core::fan_out::join_all;
 use server_core::metadata::METADATA_GROUP;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +19,6 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_millis(320);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a follower that is behind may take to catch up.
 const LAG_WAIT: Duration = Duration::from_secs(1);
-pub(super) const OLD_VERSION: &str = "it runs a version before 0.6, which cannot compare replicas";
 const UNRESPONSIVE: &str = "it does not respond";
 
 /// The resources that a comparison may use.
@@ -211,10 +209,6 @@ impl Comparisons {
             let reason = match response {
                 Ok(Ok(reply)) => return Ok(reply),
                 Ok(Err(NotServed::Failed(error))) if error.kind == BUSY => error.message,
-                // Only an unknown call has this kind.
-                Ok(Err(NotServed::Failed(error))) if error.kind == ErrorKind::NotReady => {
-                    return Err(Absence::Unable(OLD_VERSION.to_owned()));
-                }
                 Ok(Err(NotServed::Failed(error) | NotServed::Removed(error))) => {
                     return Err(Absence::Unable(error.message));
                 }

@@ -115,7 +115,6 @@ impl Copies {
         report: Option<MirrorReport>,
         deadline: Instant,
     ) -> Result<(), Error> {
-        self.router.image().require_copies()?;
         self.router
             .route(self, &self.controller(), MirrorSessionHeartbeat { session, report }, deadline)
             .await
@@ -124,7 +123,6 @@ impl Copies {
     /// Returns the status of all mirrored topics.
     #[boxed]
     pub async fn mirrors(&self, deadline: Instant) -> Result<Vec<MirrorView>, Error> {
-        self.router.image().require_copies()?;
         self.router.route(self, &self.controller(), GetMirrors, deadline).await
     }
 

@@ -15,11 +15,11 @@ use server_core::error::{Error, ErrorKind};
 use server_core::tasks::boxed;
 use tokio::time::Instant;
 
-/// Requests all offsets of a coordinator. Needs feature level 2.
+/// Requests all offsets of a coordinator.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ExportOffsets;
 
-/// Commits only the offsets that are not smaller than the stored ones. Needs feature level 2.
+/// Commits only the offsets that are not smaller than the stored ones.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct CommitForward {
     pub(super) group: GroupName,
@@ -62,7 +62,6 @@ impl ConsumerGroups {
     pub async fn export_offsets(&self, page: u32) -> Result<OffsetsPage, Error> {
         self.cluster.check_caught_up()?;
         let image = self.router.image();
-        image.require_copies()?;
         let pages = u32::try_from(image.coordinators().count()).unwrap_or(u32::MAX);
         let mut exported = OffsetsPage { pages, ..OffsetsPage::default() };
         let coordinator = image.coordinators().nth(usize::try_from(page).unwrap_or(usize::MAX));

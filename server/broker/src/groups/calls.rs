@@ -212,8 +212,7 @@ pub(crate) struct GetCommitted {
     pub(super) partitions: Option<Vec<TopicPartition>>,
 }
 
-/// Requests offsets like [`GetCommitted`], each with whether a transaction is replacing it. Needs
-/// feature level 2.
+/// Requests offsets like [`GetCommitted`], each with whether a transaction is replacing it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetOffsetsWithStability {
     pub(super) group: GroupName,

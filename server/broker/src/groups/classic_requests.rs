@@ -7,7 +7,6 @@ use super::coordinator::{Coordinator, CoordinatorContext, now_ms};
 use crate::NewOffset;
 use crate::routing::{LeaderRequirement, NotServed, Target};
 use protocol::TopicPartition;
-use protocol::levels::FENCING_LEVEL;
 use server_core::coordinator::classic::{
     ClassicRejection, JoinOutcome, JoinRequest, LeaveRequest, SyncOutcome, SyncRequest,
     SyncResponse,
@@ -218,7 +217,6 @@ impl ConsumerGroups {
         let native =
             context.coordinator.members(name).ok().filter(|group| group.members().len() > 0);
         let mut skipped = Vec::new();
-        let can_fence = self.router.image().has_level(FENCING_LEVEL);
         let member = if let Some(group) = native {
             let member = group.members().find(|(member, _)| member.as_str() == id);
             let (id, member) = member.ok_or(ClassicRejection::UnknownMember)?;
@@ -226,8 +224,7 @@ impl ConsumerGroups {
             if u32::try_from(generation).is_ok_and(|epoch| !epochs.contains(&epoch)) {
                 return Err(ClassicError::StaleEpoch);
             }
-            let is_foreign =
-                |at: &TopicPartition| group.owner(at).map_or(!can_fence, |owner| owner != id);
+            let is_foreign = |at: &TopicPartition| group.owner(at).is_some_and(|owner| owner != id);
             skipped.extend(offsets.extract_if(.., |offset| is_foreign(&offset.at)).map(|it| it.at));
             Some(consumer_member(&group, id, generation))
         } else {
@@ -244,15 +241,12 @@ impl ConsumerGroups {
         }
         let is_assigned = matches!(member, Some(KafkaMember::Consumer { .. }));
         let stored = match member {
-            Some(member) if can_fence => match context.commit(member, offsets, deadline).await {
+            Some(member) => match context.commit(member, offsets, deadline).await {
                 Err(NotServed::NotLeader { .. }) => return Err(ClassicError::NotCoordinator),
                 Err(NotServed::Failed(error) | NotServed::Removed(error)) => Err(error),
                 Ok(()) => Ok(()),
             },
-            member => {
-                let committer = member.as_ref().map_or(Committer::Nobody, KafkaMember::committer);
-                self.store_offsets(name, committer, offsets, deadline).await
-            }
+            None => self.store_offsets(name, Committer::Nobody, offsets, deadline).await,
         };
         stored.map(|()| skipped).map_err(|error| {
             if is_assigned && error.kind == ErrorKind::StaleGeneration {

@@ -3,7 +3,6 @@
 
 use super::coordinator::{CoordinatorContext, RETRY_BACKOFF, now_ms};
 use crate::routing::NotServed;
-use protocol::levels::REPLACE_CLASSIC_LEVEL;
 use server_core::coordinator::classic::ClassicRejection;
 use server_core::coordinator::{Command, GroupName};
 use server_core::error::{Error, ErrorKind};
@@ -25,18 +24,9 @@ impl CoordinatorContext<'_> {
         while let Some(classic) =
             classics.with_group(term, name, |group, _| group.to_store(now_ms()))
         {
-            let group = name.clone();
-            let command = if self.groups.router.image().has_level(REPLACE_CLASSIC_LEVEL) {
-                Command::ReplaceClassic { group, classic }
-            } else {
-                Command::StoreClassic { group, classic }
-            };
+            let command = Command::ReplaceClassic { group: name.clone(), classic };
             let result = self.execute(&command).await;
-            let (Command::ReplaceClassic { classic, .. } | Command::StoreClassic { classic, .. }) =
-                command
-            else {
-                break;
-            };
+            let Command::ReplaceClassic { classic, .. } = command else { break };
             match result {
                 Ok(_) => classics.with_group(term, name, |group, _| group.stored(&classic)),
                 Err(NotServed::Failed(error)) => {

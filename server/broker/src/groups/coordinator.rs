@@ -12,19 +12,16 @@ use futures::stream;
 use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::TopicPartition;
-use protocol::levels::{
-    FENCING_LEVEL, LARGE_COORDINATORS_LEVEL, RESET_MARKS_LEVEL, UNSUBSCRIBED_EXPIRY_LEVEL,
-};
 use raft::{Group, GroupId, GroupSpec, Ordered, Proposal, Role};
 use server_core::coordinator::clock::CONFIRM_INTERVAL;
 use server_core::coordinator::fencing::FencingCommand;
 use server_core::coordinator::groups::MEMORY_BYTES_MAX as GROUPS_BYTES_MAX;
-use server_core::coordinator::limits::{Capacity, SHARE_MEMBERS_BYTES_MAX};
-use server_core::coordinator::machine::{entry_with_resets, entry_within};
+use server_core::coordinator::limits::SHARE_MEMBERS_BYTES_MAX;
+use server_core::coordinator::machine::entry_with_resets;
 use server_core::coordinator::{
     Applied, ApplyResult, Catalog, Command, Committer, CoordinatorMachine, Delivery,
     Group as Members, GroupName, Groups, GroupsReader, Leadership, Member, Moment, OffsetCommit,
-    RetentionPolicy, Topics, TransactionsReader,
+    Topics, TransactionsReader,
 };
 use server_core::error::{Error, ErrorKind};
 use server_core::fan_out::FanOut;
@@ -235,7 +232,7 @@ impl CoordinatorContext<'_> {
         self.execute_entry(|| self.propose(command)).await
     }
 
-    /// Executes a command that needs feature level 4.
+    /// Executes a command of the extended format.
     pub(super) async fn execute_fencing(
         &self,
         command: &FencingCommand,
@@ -267,8 +264,7 @@ impl CoordinatorContext<'_> {
         command: &Command,
         ordered: Option<Ordered>,
     ) -> Result<Applied, NotServed> {
-        let capacity = self.groups.capacity();
-        self.coordinator.groups.with_groups(|groups| groups.check_proposal(capacity, command))?;
+        self.coordinator.groups.with_groups(|groups| groups.check_proposal(command))?;
         self.propose_entry(storage::codec::encode(command), ordered).await
     }
 
@@ -278,12 +274,7 @@ impl CoordinatorContext<'_> {
         command: Vec<u8>,
         ordered: Option<Ordered>,
     ) -> Result<Applied, NotServed> {
-        let entry = if self.groups.router.image().has_level(RESET_MARKS_LEVEL) {
-            entry_with_resets(command)
-        } else {
-            entry_within(self.groups.capacity(), command)
-        };
-        let proposal = Proposal::command(entry);
+        let proposal = Proposal::command(entry_with_resets(command));
         let outcome = propose(&self.coordinator.group, proposal, ordered, self.deadline).await;
         let appended = self.groups.router.check_appended(self.target, outcome)?;
         let response: ApplyResult = storage::codec::decode(&appended.answer).map_err(|error| {
@@ -291,11 +282,6 @@ impl CoordinatorContext<'_> {
             Error::new(ErrorKind::Internal, message)
         })?;
         response.map_err(NotServed::Failed)
-    }
-
-    /// Returns whether the cluster's feature level allows a [`FencingCommand`].
-    pub(super) fn can_fence(&self) -> bool {
-        self.groups.router.image().has_level(FENCING_LEVEL)
     }
 
     /// Rejects the offsets of a polling member that has not polled since their topic was recreated.
@@ -416,12 +402,6 @@ impl ConsumerGroups {
         coordinators.get(&group).cloned().ok_or_else(NotServed::no_leader)
     }
 
-    /// Returns the limits of each coordinator at the cluster's feature level.
-    pub(crate) fn capacity(&self) -> Capacity {
-        let is_large = self.router.image().has_level(LARGE_COORDINATORS_LEVEL);
-        if is_large { Capacity::LARGE } else { Capacity::SMALL }
-    }
-
     /// Returns the state of the coordinators that have a replica on this node.
     pub(crate) fn local_states(&self) -> Vec<(GroupId, GroupsReader, TransactionsReader)> {
         let coordinators = self.coordinators.lock();
@@ -482,10 +462,7 @@ impl ConsumerGroups {
         let now = Instant::now();
         let may_expire = self.cluster.has_compared_clocks();
         let moment = Moment { now: now.into_std(), ms: self.cluster.now_ms() };
-        let retention = RetentionPolicy {
-            offsets: self.live.current().offset_retention,
-            expires_unsubscribed: self.router.image().has_level(UNSUBSCRIBED_EXPIRY_LEVEL),
-        };
+        let retention = self.live.current().offset_retention;
         let catalog = Catalog { topics, visibility: &self.acls };
         let mut due = coordinator.groups.with_groups(|groups| {
             let mut leadership = coordinator.leadership(term);

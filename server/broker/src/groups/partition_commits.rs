@@ -6,9 +6,8 @@ use super::describe::classic_members;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use protocol::TopicPartition;
 use protocol::api::PlaceView;
-use protocol::levels::RECORD_CONSUMERS_LEVEL;
 use serde::{Deserialize, Serialize};
-use server_core::error::{Error, ErrorKind};
+use server_core::error::Error;
 use server_core::fan_out::join_all;
 use server_core::tasks::boxed;
 use tokio::time::Instant;
@@ -17,7 +16,7 @@ use uuid::Uuid;
 /// The names of groups, each with its committed offset if it has one.
 type Commits = Vec<(String, Option<u64>)>;
 
-/// Requests the commits in a partition from a coordinator. It needs feature level 7.
+/// Requests the commits in a partition from a coordinator.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetPartitionCommits {
     at: TopicPartition,
@@ -50,7 +49,6 @@ impl ConsumerGroups {
         deadline: Instant,
     ) -> Result<Vec<Option<Commits>>, Error> {
         self.cluster.check_caught_up()?;
-        self.require_record_consumers()?;
         let image = self.router.image();
         let coordinators = image.coordinators();
         let targets: Vec<_> =
@@ -60,12 +58,6 @@ impl ConsumerGroups {
             Some(Box::pin(self.router.route(self, &target, call, deadline)).await.ok()?.0)
         });
         Ok(join_all(replies).await)
-    }
-
-    pub(crate) fn require_record_consumers(&self) -> Result<(), Error> {
-        let feature = "a list of a record's consumers";
-        let result = self.router.image().require_level(RECORD_CONSUMERS_LEVEL, feature);
-        result.map_err(|message| Error::new(ErrorKind::PolicyViolation, message))
     }
 }
 

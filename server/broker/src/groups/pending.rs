@@ -1,7 +1,7 @@
 //! Offsets in transactions. A group's coordinator takes part in a transaction like a partition,
 //! behind a [gate](server_core::transaction) of its own.
 
-use super::calls::{GetCommitted, GetOffsetsWithStability};
+use super::calls::GetOffsetsWithStability;
 use super::coordinator::{Coordinator, CoordinatorContext, now_ms};
 use super::{CommitOffsets, ConsumerGroups, NewOffset, committed_offset};
 use crate::replicas::READ_TIMEOUT;
@@ -9,7 +9,6 @@ use crate::routing::{NotServed, Target};
 use protocol::TopicPartition;
 use protocol::api::CommittedOffset;
 use protocol::batch::Decision;
-use protocol::levels::TRANSACTIONS_LEVEL;
 use raft::{GroupId, Ordered, Term};
 use serde::{Deserialize, Serialize};
 use server_core::coordinator::fencing::{FencingCommand, KafkaMember};
@@ -45,14 +44,8 @@ impl ConsumerGroups {
         partitions: Option<Vec<TopicPartition>>,
     ) -> Result<Vec<(CommittedOffset, bool)>, Error> {
         let deadline = Instant::now() + READ_TIMEOUT;
-        let rows = if self.router.image().has_level(TRANSACTIONS_LEVEL) {
-            let request = GetOffsetsWithStability { group: group.clone(), partitions };
-            self.call_coordinator(group, request, deadline).await?
-        } else {
-            let request = GetCommitted { group: group.clone(), partitions };
-            let rows = self.call_coordinator(group, request, deadline).await?;
-            rows.into_iter().map(|(tp, stored)| (tp, stored, false)).collect()
-        };
+        let request = GetOffsetsWithStability { group: group.clone(), partitions };
+        let rows = self.call_coordinator(group, request, deadline).await?;
         let image = self.router.image();
         let rows = rows.into_iter().map(|(tp, stored, is_pending)| {
             let stored = stored
@@ -112,14 +105,8 @@ impl ConsumerGroups {
         let ordered = Ordered { term: ticket.term(), observer: turn.into_observer(None, None) };
         let at_ms = now_ms();
         if let Some(member) = member {
-            if context.can_fence() {
-                let command = FencingCommand::CommitPending { commit, member, at_ms };
-                return context.propose_entry(command.encode(), Some(ordered)).await.map(drop);
-            }
-            // The state machine cannot check the member yet, so do it after the waits above.
-            let groups = &coordinator.groups;
-            groups
-                .with_groups(|it| it.check_kafka_member(&commit.group, &member, &commit.offsets))?;
+            let command = FencingCommand::CommitPending { commit, member, at_ms };
+            return context.propose_entry(command.encode(), Some(ordered)).await.map(drop);
         }
         let command = Command::CommitPending { commit, by, at_ms };
         context.propose_ordered(&command, Some(ordered)).await?;

@@ -5,15 +5,14 @@ use super::coordinator::CoordinatorContext;
 use crate::replicas::READ_TIMEOUT;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use protocol::TopicPartition;
-use protocol::levels::RESET_MARKS_LEVEL;
 use serde::{Deserialize, Serialize};
 use server_core::coordinator::GroupName;
 use server_core::coordinator::resets::{LaterResets, ResetMark};
-use server_core::error::{Error, ErrorKind};
+use server_core::error::Error;
 use server_core::tasks::boxed;
 use tokio::time::Instant;
 
-/// Requests the resets after a mark. Needs feature level 7.
+/// Requests the resets after a mark.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetResets {
     group: GroupName,
@@ -57,13 +56,6 @@ impl ConsumerGroups {
         seen: ResetMark,
         partitions: Vec<TopicPartition>,
     ) -> Result<LaterResets, Error> {
-        let level = self.router.image().require_level(RESET_MARKS_LEVEL, "this event id");
-        match level {
-            Ok(()) => {}
-            Err(_) if partitions.is_empty() => return Ok(LaterResets::default()),
-            // The mark comes from a node that has seen the upgrade before this one.
-            Err(message) => return Err(Error::new(ErrorKind::NotReady, message)),
-        }
         let request = GetResets { group: group.clone(), seen, partitions };
         self.call_coordinator(group, request, Instant::now() + READ_TIMEOUT).await
     }

@@ -207,13 +207,9 @@ impl GroupCallContext<'_> {
     }
 
     /// Makes the generation of a member's earlier processes stale, because their requests carry the
-    /// same member id. Returns the new assignment, or `None` if the feature level does not allow
-    /// that.
+    /// same member id. Returns the new assignment.
     async fn fence(&self, member: &MemberId) -> Result<Option<MemberAssignment>, NotServed> {
         if storage::planted!(ReplacedUnfenced) {
-            return Ok(None);
-        }
-        if !self.context.can_fence() {
             return Ok(None);
         }
         let command = FencingCommand::Fence { group: self.name.clone(), member: member.clone() };

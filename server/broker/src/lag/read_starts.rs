@@ -2,7 +2,6 @@
 //! answer outlives the coordinator and the partition's leader.
 //!
 //! A start offset is not committed for the group, because the next consumer would resume there.
-//! Brokers of earlier releases reject both calls, and count as having seen nothing.
 
 use super::definition::ReadStart;
 use super::first_reads::{ConnectionReads, FirstRead, FirstReads, Key, MemberKeys, first_offset};

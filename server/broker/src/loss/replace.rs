@@ -99,11 +99,7 @@ impl Losses {
         if planned.is_empty() {
             return self.earlier_discard(group, offset).await;
         }
-        if let Err(reason) = self
-            .check_level()
-            .map_err(|error| Refusal::Impossible(error.message))
-            .and_then(|()| check(&planned, is_lost, call))
-        {
+        if let Err(reason) = check(&planned, is_lost, call) {
             return Ok(Discard::Refused(reason));
         }
         // Until it applies an entry of the current leader, a replica may not know of every upload.

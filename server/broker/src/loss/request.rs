@@ -6,7 +6,6 @@ use super::refusal::Refusal;
 use crate::routing::{NotServed, Serve, Target, outcome_unknown};
 use futures::future::BoxFuture;
 use protocol::TopicPartition;
-use protocol::levels::LOSSES_LEVEL;
 use raft::{CallError, NodeId};
 use server_core::error::{Error, ErrorCause, ErrorKind};
 use std::sync::Arc;
@@ -62,7 +61,6 @@ impl Losses {
                 let reason = format!("offset {offset} is not damaged, so nothing is discarded");
                 return Err(error(ErrorKind::IllegalState, &reason));
             }
-            self.check_level().map_err(|reason| error(ErrorKind::IllegalState, &reason.message))?;
             Err(error(ErrorKind::BrokerUnavailable, "none of its replicas can be reached"))
         })
     }
@@ -75,11 +73,9 @@ impl Losses {
         call: DiscardEntries,
         deadline: Instant,
     ) -> Result<Option<Discard>, Error> {
-        let knows_call =
-            self.router.image().version_of(node).is_some_and(|it| it.level >= LOSSES_LEVEL);
         let response = if node == self.router.id() {
             Ok(self.serve(target, call, deadline).await)
-        } else if knows_call && !self.router.node().is_silent(node) {
+        } else if !self.router.node().is_silent(node) {
             self.router.call_broker(node, target.group, call, deadline).await
         } else {
             return Ok(None);
@@ -93,10 +89,6 @@ impl Losses {
                 Err(outcome_unknown(target, &format!("{error}; repeat the discard")))
             }
         }
-    }
-
-    pub(super) fn check_level(&self) -> Result<(), Error> {
-        self.router.image().require_level(LOSSES_LEVEL, "a discard of damaged entries")
     }
 }
 

@@ -42,6 +42,12 @@ impl Reconciler {
         loop {
             let image = Arc::clone(&images.borrow_and_update());
             self.cluster.update_peers(&image);
+            if image.is_below_floor() {
+                if images.changed().await.is_err() {
+                    return;
+                }
+                continue;
+            }
             let is_complete = self.reconcile(reconciled.as_deref(), &image).await;
             self.replicas.mark_reconciled(image.revision());
             reconciled = is_complete.then_some(image);

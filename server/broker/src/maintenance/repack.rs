@@ -4,7 +4,6 @@
 use super::throttle::throttle;
 use crate::comparison::Comparisons;
 use crate::replicas::Replicas;
-use protocol::levels::PACKS_LEVEL;
 use raft::{Group, Offset, Outcome, Position, Role, Term};
 use server_core::compaction::{PACKS_MAX, Packer, repack_range};
 use server_core::metadata::Image;
@@ -46,8 +45,7 @@ impl Repack<'_> {
         }
         let decisions = &self.state.compactions;
         let goal = decisions.snapshot().goal();
-        if !self.image.has_level(PACKS_LEVEL) || (self.is_compacted && goal != decisions.reached())
-        {
+        if self.is_compacted && goal != decisions.reached() {
             return Ok(None);
         }
         let log = self.group.log().clone();

@@ -18,22 +18,6 @@ impl Call for GetActivity {
     }
 }
 
-/// Requests a broker's events since a time, in milliseconds since the Unix epoch. Only for calls
-/// to and from brokers that lack [`GetEventHistory`].
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetEvents {
-    pub(super) since_ms: i64,
-}
-
-impl Call for GetEvents {
-    type Reply = Vec<EventView>;
-    const KIND: u8 = 24;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
-
 /// Requests the lag history that a broker recorded while it coordinated a consumer group.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetLagHistory {
@@ -82,7 +66,6 @@ plain_messages!(
     Vec<ActivitySample>,
     GetActivity,
     NodeActivity,
-    GetEvents,
     Vec<EventView>,
     GetLagHistory,
     Vec<LagSample>

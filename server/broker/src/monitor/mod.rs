@@ -29,7 +29,7 @@ mod samples;
 mod slow;
 mod traces;
 
-pub(super) use calls::{GetActivity, GetEventHistory, GetEvents, GetLagHistory, GetSavedSamples};
+pub(super) use calls::{GetActivity, GetEventHistory, GetLagHistory, GetSavedSamples};
 pub use history::{EventGap, EventPosition, GapReason, Timeline};
 pub use lag::LAG_SERIES_MAX;
 pub use slow::RequestView;

@@ -1,12 +1,11 @@
 //! Collects the history from all nodes, and serves this node's part of it.
 
-use super::calls::{GetEventHistory, GetEvents, GetSavedSamples};
+use super::calls::{GetEventHistory, GetSavedSamples};
 use super::history::GapReason;
 use super::history::{self, EVENTS_MAX, EventGap, EventPosition, Report, Selection, Timeline};
 use super::{Monitor, QUERY_TIMEOUT};
 use crate::routing::{Call, NotServed, Serve, Target};
-use protocol::api::{ActivitySample, EventView};
-use protocol::levels::HISTORY_LEVEL;
+use protocol::api::ActivitySample;
 use raft::NodeId;
 use server_core::fan_out::join_all;
 use server_core::metadata::METADATA_GROUP;
@@ -57,26 +56,17 @@ impl Monitor {
         if node == self.router.id() {
             return self.events.report(selection).await;
         }
-        if self.has_history(node) {
-            return self.query(node, GetEventHistory(selection)).await?;
-        }
-        self.query(node, GetEvents { since_ms: 0 }).await.map(Report::from_legacy)
+        self.query(node, GetEventHistory(selection)).await?
     }
 
     /// Copies the saved samples of all nodes that respond.
     pub(super) async fn collect_saved_samples(&self) {
         self.peer_samples.add_saved(self.router.id().0, self.events.samples());
-        let mut peers = self.cluster.other_brokers();
-        peers.retain(|node| self.has_history(*node));
-        let queries = peers.into_iter().map(|node| async move {
+        let queries = self.cluster.other_brokers().into_iter().map(|node| async move {
             let saved = self.query(node, GetSavedSamples).await;
             self.peer_samples.add_saved(node.0, saved.unwrap_or_default());
         });
         join_all(queries).await;
-    }
-
-    fn has_history(&self, node: NodeId) -> bool {
-        self.router.image().version_of(node).is_some_and(|it| it.level >= HISTORY_LEVEL)
     }
 
     pub(super) async fn query<C: Call>(&self, node: NodeId, call: C) -> Option<C::Reply> {
@@ -104,26 +94,5 @@ impl Serve<GetSavedSamples> for Monitor {
         _: Instant,
     ) -> Result<Vec<ActivitySample>, NotServed> {
         Ok(self.events.samples())
-    }
-}
-
-impl Serve<GetEvents> for Monitor {
-    async fn serve(
-        &self,
-        _: &Target,
-        call: GetEvents,
-        _: Instant,
-    ) -> Result<Vec<EventView>, NotServed> {
-        let node = self.router.id();
-        let position = EventPosition::since(call.since_ms);
-        let report = self.events.report(position.select(node.0, EVENTS_MAX)).await;
-        let mut events = history::merge(&[(node.0, report)].into(), position, EVENTS_MAX, 0).events;
-        // The caller does not merge observations, and expects outages from the controller only.
-        let is_controller = self.cluster.controller() == Some(node);
-        events.retain(|event| match event.kind.as_str() {
-            "broker-silent" | "broker-back" => is_controller,
-            kind => kind != "crashed",
-        });
-        Ok(events)
     }
 }

@@ -31,7 +31,7 @@ pub(crate) struct Snapshot {
 pub(crate) struct BrokerFacts {
     pub(crate) condition: Condition,
     pub(crate) disk_state: DiskState,
-    /// `None` if the disk was not measured. A broker below feature level 7 cannot measure it.
+    /// `None` if the disk was not measured.
     pub(crate) disk: Option<Disk>,
     pub(crate) uses_sled: bool,
     /// Whether the broker is up, but did not report its logs or its disk in time.

@@ -6,7 +6,6 @@ use crate::cluster::{Change, QUEUE_TOPICS_MAX, QueueChange, QueueOffsets};
 use crate::replicas::Fetch;
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::api::{Isolation, JobsAtRisk};
-use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use server_core::config::share_defaults;
 use server_core::coordinator::GroupName;
@@ -87,12 +86,7 @@ impl Queues {
             unresolved_change(&image, name, &edit)?.check_is_new(&image)?;
             return Ok(Arc::clone(queue));
         }
-        let request = if image.has_level(QUEUE_EXTENSIONS_LEVEL) {
-            Change::CreateQueue
-        } else {
-            Change::Queue
-        };
-        self.submit(name, edit, request, deadline).await
+        self.submit(name, edit, Change::CreateQueue, deadline).await
     }
 
     /// Changes a queue for a Kafka client. The cluster's defaults for share groups apply to a queue
@@ -126,18 +120,6 @@ impl Queues {
         self.cluster.check_caught_up()?;
         let image = self.router.image();
         let mut change = unresolved_change(&image, name, &edit)?;
-        if let Err(error) = self.require_extensions("a queue's delay") {
-            // A controller of the previous release does not know the setting, not even to restore
-            // its default.
-            if change
-                .settings
-                .remove(names::DELAY)
-                .flatten()
-                .is_some_and(|delay| delay.trim() != "0")
-            {
-                return Err(error);
-            }
-        }
         let planned = change.applied_to(&image)?;
         let current = image.queue(name.as_str()).ok();
         if current.is_none() {
@@ -180,7 +162,6 @@ impl Queues {
     /// Deletes a queue and its progress. Its topics keep their records.
     #[boxed]
     pub async fn delete(&self, name: &GroupName, deadline: Instant) -> Result<(), Error> {
-        self.router.image().require_queues()?;
         let change = Change::DeleteQueue(name.to_string());
         Box::pin(self.cluster.change_and_propagate(change, deadline)).await.map(drop)
     }
@@ -263,7 +244,6 @@ fn unresolved_change(
     name: &GroupName,
     edit: &QueueEdit,
 ) -> Result<QueueChange, Error> {
-    image.require_queues()?;
     check_range("the number of topics", Some(edit.subscribe.len()), &(0..=QUEUE_TOPICS_MAX))?;
     let subscribe = edit.subscribe.iter().map(|name| Ok((image.topic(name)?.id, BTreeMap::new())));
     Ok(QueueChange {

@@ -1,4 +1,4 @@
-//! Inter-broker calls for queues. They need feature level 3, unless they name a later one.
+//! Inter-broker calls for queues.
 
 use super::acquire::{AcquireLimits, Acquired};
 use crate::routing::{Call, Lateness, Message, RetrySafety, plain_messages};
@@ -169,25 +169,10 @@ impl Call for Redrive {
     }
 }
 
-/// Requests the state of one queue, or of all, in the partitions that the broker leads.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetQueueStats {
-    pub(super) queue: Option<String>,
-}
-
 /// The state of partitions, each with the id of its queue.
 pub(super) type QueueStats = Vec<(u64, QueuePartitionView)>;
 
-impl Call for GetQueueStats {
-    type Reply = QueueStats;
-    const KIND: u8 = 100;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
-
-/// Requests what [`GetQueueStats`] does, with details. It needs feature level 4.
+/// Requests the state of the queue partitions that a broker leads.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetQueueDetails {
     pub(super) queue: Option<String>,
@@ -211,7 +196,7 @@ impl Call for GetQueueDetails {
     }
 }
 
-/// Requests the first dead records from an offset of a partition. It needs feature level 4.
+/// Requests the first dead records from an offset of a partition.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ListDead {
     pub(super) queue: String,
@@ -228,7 +213,7 @@ impl Call for ListDead {
     }
 }
 
-/// Requests the whole progress of a queue in a partition. It needs feature level 4.
+/// Requests the whole progress of a queue in a partition.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ExportProgress {
     pub(super) queue: String,
@@ -247,8 +232,7 @@ impl Call for ExportProgress {
     }
 }
 
-/// Replaces the progress of a queue in a partition with that of another cluster. It needs feature
-/// level 4.
+/// Replaces the progress of a queue in a partition with that of another cluster.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ImportProgress {
     pub(super) queue: String,
@@ -272,7 +256,7 @@ impl Call for ImportProgress {
     }
 }
 
-/// Requests the first waiting jobs of a partition from a slot on. It needs feature level 6.
+/// Requests the first waiting jobs of a partition from a slot on.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ListJobs {
     pub(super) queue: String,
@@ -290,7 +274,7 @@ impl Call for ListJobs {
     }
 }
 
-/// Cancels or hastens jobs of a partition. It needs feature level 6.
+/// Cancels or hastens jobs of a partition.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct MarkJobs {
     pub(super) queue: String,
@@ -307,8 +291,7 @@ impl Call for MarkJobs {
     }
 }
 
-/// Counts the jobs of a partition that are removed before their time. A broker that does not
-/// support feature level 6 rejects it, which makes the count incomplete.
+/// Counts the jobs of a partition that are removed before their time.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct CountAtRisk {
     pub(super) queue: String,
@@ -335,8 +318,7 @@ impl Call for CountAtRisk {
     }
 }
 
-/// Requests the schedules of one queue, or of all, in the partitions that the broker leads. It
-/// needs feature level 6.
+/// Requests the schedules of one queue, or of all, in the partitions that the broker leads.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetSchedules {
     pub(super) queue: Option<String>,
@@ -384,6 +366,5 @@ plain_messages!(
     Vec<ReceiptStatus>,
     Redrive,
     Redriven,
-    GetQueueStats,
     QueueStats
 );

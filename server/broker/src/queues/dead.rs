@@ -28,7 +28,6 @@ impl Queues {
         deadline: Instant,
     ) -> Result<(Vec<DeadRecord>, Option<DeadRecord>), Error> {
         check_range("max", Some(max), &(1..=QUEUE_RECORDS_MAX))?;
-        self.require_extensions("a list of dead records")?;
         let image = self.router.image();
         let mut starts = Vec::new();
         for (name, topic) in queue.topics.keys().filter_map(|id| image.topic_of(*id)) {

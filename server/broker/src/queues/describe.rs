@@ -1,13 +1,12 @@
 //! Lists and describes queues. The counts are those of the leaders, and may include changes that
 //! are being replicated.
 
-use super::calls::{GetQueueDetails, GetQueueStats, PartitionDetails, QueueStats};
+use super::calls::{GetQueueDetails, PartitionDetails};
 use super::leader::{QueueLeader, RecordTimes};
 use super::{Queues, placements};
 use crate::routing::{NotServed, Serve, Target};
 use futures::{StreamExt, stream};
 use protocol::api::{ProgressStatus, QueuePartitionView, QueueSummary, QueueTiming, QueueView};
-use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
 use raft::NodeId;
 use server_core::error::Error;
 use server_core::fan_out::join_all;
@@ -171,10 +170,8 @@ impl Queues {
         image: &Image,
         queue: Option<&String>,
     ) -> BTreeMap<u64, Vec<PartitionDetails>> {
-        let calls: Vec<_> = image
-            .brokers()
-            .map(|broker| self.details_of(image, broker.id, queue.cloned()))
-            .collect();
+        let calls: Vec<_> =
+            image.brokers().map(|broker| self.details_of(broker.id, queue.cloned())).collect();
         let mut details: BTreeMap<u64, Vec<PartitionDetails>> = BTreeMap::new();
         for partition in join_all(calls).await.into_iter().flatten().flatten() {
             details.entry(partition.queue_id).or_default().push(partition);
@@ -192,22 +189,11 @@ impl Queues {
 
     async fn details_of(
         &self,
-        image: &Image,
         broker: NodeId,
         queue: Option<String>,
     ) -> Result<Vec<PartitionDetails>, Error> {
         let deadline = Instant::now() + STATS_TIMEOUT;
-        if image.has_level(QUEUE_EXTENSIONS_LEVEL) {
-            return self.call_broker(broker, GetQueueDetails { queue }, deadline).await;
-        }
-        let stats = self.call_broker(broker, GetQueueStats { queue }, deadline).await?;
-        let without_details = |(queue_id, view)| PartitionDetails {
-            queue_id,
-            view,
-            timing: QueueTiming::default(),
-            progress: ProgressStatus::default(),
-        };
-        Ok(stats.into_iter().map(without_details).collect())
+        self.call_broker(broker, GetQueueDetails { queue }, deadline).await
     }
 }
 
@@ -237,18 +223,6 @@ impl Serve<GetQueueDetails> for Queues {
             partitions.push(details);
         }
         Ok(partitions)
-    }
-}
-
-impl Serve<GetQueueStats> for Queues {
-    async fn serve(
-        &self,
-        target: &Target,
-        call: GetQueueStats,
-        deadline: Instant,
-    ) -> Result<QueueStats, NotServed> {
-        let details = self.serve(target, GetQueueDetails { queue: call.queue }, deadline).await?;
-        Ok(details.into_iter().map(|it| (it.queue_id, it.view)).collect())
     }
 }
 

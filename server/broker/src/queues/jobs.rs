@@ -9,7 +9,6 @@ use crate::routing::{NotServed, Serve, Target};
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::api::{JOB_KEY_BYTES_MAX, JobResult, JobStatus, QUEUE_RECORDS_MAX, ScheduledJob};
 use protocol::batch::RecordRef;
-use protocol::levels::JOB_CONTROL_LEVEL;
 use protocol::partitioner::murmur2;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use server_core::error::{Error, ErrorKind};
@@ -48,7 +47,6 @@ impl Queues {
         deadline: Instant,
     ) -> Result<(Vec<ScheduledJob>, Option<ScheduledJob>), Error> {
         check_range("max", Some(max), &(1..=QUEUE_RECORDS_MAX))?;
-        self.require_job_control("a list of scheduled jobs")?;
         let partitions = self.partitions_of(queue, filter.topic.as_ref())?;
         let lists = stream::iter(partitions).map(|at: TopicPartition| async move {
             let target = self.router.partition(&at.topic, at.partition)?;
@@ -114,7 +112,6 @@ impl Queues {
         deadline: Instant,
     ) -> Result<Vec<JobResult>, Error> {
         check_range("the number of jobs", Some(jobs.len()), &(0..=QUEUE_RECORDS_MAX))?;
-        self.require_job_control("a change of a scheduled job")?;
         let mut offsets: BTreeMap<TopicPartition, BTreeSet<u64>> = BTreeMap::new();
         for (at, offset) in jobs {
             offsets.entry(at.clone()).or_default().insert(*offset);
@@ -150,11 +147,6 @@ impl Queues {
             result
         };
         Ok(jobs.iter().map(result).collect())
-    }
-
-    pub(super) fn require_job_control(&self, feature: &str) -> Result<(), Error> {
-        let result = self.router.image().require_level(JOB_CONTROL_LEVEL, feature);
-        result.map_err(|message| Error::new(ErrorKind::PolicyViolation, message))
     }
 
     /// Refuses a topic whose next copy would replace the queue's progress, and with it the change.

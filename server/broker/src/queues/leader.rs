@@ -6,7 +6,6 @@ use crate::routing::{NotServed, Target, outcome_unknown};
 use futures::future::select_all;
 use parking_lot::Mutex;
 use protocol::TopicPartition;
-use protocol::levels::{JOB_CONTROL_LEVEL, QUEUE_EXTENSIONS_LEVEL};
 use raft::{Group, GroupId, NodeId, Offset, Term};
 use server_core::metadata::{Image, Queue, Topic};
 use server_core::partition::{
@@ -136,8 +135,6 @@ impl QueueLeader {
         if !replicated.queues.cursors().contains(&cursor.id) {
             dispatcher.announce();
         }
-        dispatcher.is_extended = image.has_level(QUEUE_EXTENSIONS_LEVEL);
-        dispatcher.tracks_jobs = image.has_level(JOB_CONTROL_LEVEL);
         let transactions = Arc::clone(&replicated.transactions);
         let state = State {
             dispatcher,
@@ -261,10 +258,8 @@ impl QueueLeader {
     }
 
     /// Adopts the current settings.
-    pub(super) fn refresh(&self, image: &Image, queue: &Queue, topic: &Topic) {
+    pub(super) fn refresh(&self, queue: &Queue, topic: &Topic) {
         let mut state = self.state.lock();
-        state.dispatcher.is_extended = image.has_level(QUEUE_EXTENSIONS_LEVEL);
-        state.dispatcher.tracks_jobs = image.has_level(JOB_CONTROL_LEVEL);
         state.dispatcher.settings = Arc::clone(&queue.settings);
         state.is_compacted_only = topic.settings.is_compacted_only();
     }

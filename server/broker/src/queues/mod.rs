@@ -49,8 +49,8 @@ pub use acquire::{AcquireLimits, Acquired, DeliveredRange, RECEIVE_BYTES_MAX};
 pub use admin::QueueEdit;
 pub use calls::PartitionDetails;
 pub(super) use calls::{
-    Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetQueueStats,
-    GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
+    Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetSchedules,
+    ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
 };
 pub use jobs::JobFilter;
 pub use leader::{PendingCommit, QueueLeader};
@@ -62,7 +62,6 @@ use super::groups::ConsumerGroups;
 use super::replicas::Replicas;
 use super::routing::{Call, NotServed, Router, Serve, Target};
 use parking_lot::Mutex;
-use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
 use raft::{GroupId, NodeId, Role};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Image, METADATA_GROUP, Placement, Queue};
@@ -137,7 +136,7 @@ impl Queues {
     /// Returns the definition of a queue.
     pub fn get(&self, name: &str) -> Result<Arc<Queue>, Error> {
         let image = self.router.image();
-        let queue = image.require_queues().and_then(|()| image.queue(name));
+        let queue = image.queue(name);
         queue.cloned().or_else(|error| self.cluster.check_caught_up().and(Err(error)))
     }
 
@@ -161,7 +160,7 @@ impl Queues {
             )
         })?;
         if let Some(leader) = leaders.get(&(group, cursor.id)).filter(|it| it.term == term) {
-            leader.refresh(&image, queue, topic);
+            leader.refresh(queue, topic);
             return Ok(Arc::clone(leader));
         }
         // A skewed clock would deliver scheduled jobs early. An elected leader soon reads another.
@@ -191,13 +190,6 @@ impl Queues {
     fn current_leader(&self, name: &str, target: &Target) -> Result<Arc<QueueLeader>, NotServed> {
         let leader = self.leader(name, target.group)?;
         if leader.replica.has_quorum() { Ok(leader) } else { Err(NotServed::no_leader()) }
-    }
-
-    /// Checks that the cluster's feature level allows `feature`, which came after the queues
-    /// themselves.
-    pub fn require_extensions(&self, feature: &str) -> Result<(), Error> {
-        let result = self.router.image().require_level(QUEUE_EXTENSIONS_LEVEL, feature);
-        result.map_err(|message| Error::new(ErrorKind::PolicyViolation, message))
     }
 
     /// Returns the leaders of those of `groups` that this node leads, in the same order.

@@ -12,7 +12,7 @@ use server_core::tasks::boxed;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
-/// Requests the progress with a record from its partition's leader. It needs feature level 7.
+/// Requests the progress with a record from its partition's leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetRecordProgress {
     queues: Vec<String>,
@@ -44,7 +44,6 @@ impl Queues {
         offset: u64,
         deadline: Instant,
     ) -> Result<BTreeMap<String, RecordProgress>, Error> {
-        self.groups.require_record_consumers()?;
         if queues.is_empty() {
             return Ok(BTreeMap::new());
         }

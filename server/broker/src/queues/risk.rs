@@ -8,7 +8,6 @@ use super::settle::CALLS_IN_FLIGHT_MAX;
 use crate::routing::{NotServed, Serve, Target};
 use futures::{StreamExt, stream};
 use protocol::api::JobsAtRisk;
-use protocol::levels::{JOB_CONTROL_LEVEL, QUEUE_EXTENSIONS_LEVEL};
 use protocol::{PartitionId, TopicName, TopicPartition};
 use server_core::error::{Error, ErrorKind};
 use server_core::fan_out::{FanOut, join_all};
@@ -182,7 +181,7 @@ impl Queues {
 
     async fn gather_schedules(&self, call: GetSchedules) -> Vec<ScheduleStatus> {
         let image = self.router.image();
-        if !image.has_level(JOB_CONTROL_LEVEL) || image.queues().next().is_none() {
+        if image.queues().next().is_none() {
             return Vec::new();
         }
         let deadline = Instant::now() + STATUS_TIMEOUT + REPLY_TIME;
@@ -199,14 +198,13 @@ impl Queues {
         // Outdated metadata may lack a queue.
         self.cluster.check_caught_up()?;
         let image = self.router.image();
-        let can_schedule = image.has_level(QUEUE_EXTENSIONS_LEVEL);
         only.map(|name| image.queue(name)).transpose()?;
         let mut calls = Vec::new();
         for (at, removal) in removals {
             let target = self.router.partition(&at.topic, at.partition)?;
             let topic = image.topic(&at.topic)?.id;
             for queue in image.queues().filter(|queue| queue.topics.contains_key(&topic)) {
-                if can_schedule && only.is_none_or(|it| it == queue.name) {
+                if only.is_none_or(|it| it == queue.name) {
                     calls
                         .push((target.clone(), CountAtRisk { queue: queue.name.clone(), removal }));
                 }

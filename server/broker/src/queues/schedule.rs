@@ -67,7 +67,7 @@ impl Queues {
     /// false if there is none.
     async fn look_ahead(&self, leader: &QueueLeader) -> Result<bool, NotServed> {
         let window = leader.update(|dispatcher, end| {
-            let next = dispatcher.next_unread(end).filter(|_| dispatcher.is_extended)?;
+            let next = dispatcher.next_unread(end)?;
             Some(next..end.min(next + dispatcher.room()))
         });
         let unscheduled_below = leader.state.lock().unscheduled_below;

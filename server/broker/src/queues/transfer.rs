@@ -19,7 +19,6 @@ impl Queues {
         at: &TopicPartition,
         deadline: Instant,
     ) -> Result<Vec<u8>, Error> {
-        self.require_extensions("a copy of a queue's progress")?;
         let target = self.router.partition(&at.topic, at.partition)?;
         let call = ExportProgress { queue: queue.name.clone() };
         Ok(Box::pin(self.router.route(self, &target, call, deadline)).await?.0)
@@ -36,7 +35,6 @@ impl Queues {
         progress: Vec<u8>,
         deadline: Instant,
     ) -> Result<(), Error> {
-        self.require_extensions("a copy of a queue's progress")?;
         if progress.len() > TRANSFER_BYTES_MAX {
             let message = format!("the progress of a queue has at most {TRANSFER_BYTES_MAX} bytes");
             return Err(Error::new(ErrorKind::BodyTooLarge, message));
@@ -69,9 +67,6 @@ impl Serve<ImportProgress> for Queues {
     ) -> Result<(), NotServed> {
         let ImportProgress { queue, source, rewinds, progress } = call;
         let mut progress = Progress::import(&progress)?;
-        if progress.has_jobs() {
-            self.require_job_control("a progress with cancelled, hastened or ordered jobs")?;
-        }
         let leader = self.current_leader(&queue, target)?;
         let imported = leader.update(|dispatcher, end| {
             if dispatcher.counts(end).locked > 0 {

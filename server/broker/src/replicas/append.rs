@@ -194,7 +194,7 @@ impl<'a> Append<'a> {
         self.topic.id
     }
 
-    /// Returns the identity of a request with an idempotency key, if the feature level allows one.
+    /// Returns the identity of a request with an idempotency key.
     pub fn identify(&self, user: &str, fingerprint: impl FnOnce() -> i32) -> Option<KeyedRequest> {
         let Idempotence::Key(key) = &self.idempotence else { return None };
         let image = self.replicas.router.image();

@@ -127,7 +127,7 @@ impl Message for Fetched {
 }
 
 /// Reads batches like [`FetchBatches`] with an isolation level, and also returns the last stable
-/// offset. Needs feature level 2.
+/// offset.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct ReadBatches {
     pub(super) fetch: FetchBatches,
@@ -156,7 +156,6 @@ impl Call for ReadBatches {
 }
 
 /// Reads batches like [`ReadBatches`] from the called broker's replica, which may be a follower.
-/// Needs feature level 2.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct ReadReplica(pub(super) ReadBatches);
 
@@ -200,7 +199,7 @@ impl Message for PartitionRead {
     }
 }
 
-/// Requests the offset range and the last stable offset. Needs feature level 2.
+/// Requests the offset range and the last stable offset.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct GetStableEnds {
     pub(super) freshness: Freshness,

@@ -1,5 +1,5 @@
 //! Reads committed transactions with their markers, appends them to a copy, and ends those that a
-//! copy leaves unfinished. All of this requires feature level 4.
+//! copy leaves unfinished.
 //!
 //! A copy that lacks the rest of a transaction hides its records. They are aborted when the topic
 //! stops being a copy: by the promotion, by the first write of another client, or else by a sweep.
@@ -12,7 +12,6 @@ use crate::routing::{
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use protocol::batch::RecordBatch;
-use protocol::levels::COPIED_TRANSACTIONS_LEVEL;
 use protocol::{PartitionId, TopicName};
 use raft::{NotAppended, Offset, Outcome};
 use serde::{Deserialize, Serialize};
@@ -101,7 +100,6 @@ impl Replicas {
     /// Reads committed batches with their commit markers, without waiting for any.
     #[boxed]
     pub async fn read_with_markers(&self, fetch: Fetch) -> Result<PartitionRead, Error> {
-        self.require_copied_transactions()?;
         let Fetch { topic, partition, from, bytes_max, freshness, .. } = fetch;
         let target = self.router.partition(&topic, partition)?;
         let transfer_time = self.router.image().topic(&topic)?.settings.transfer_time();
@@ -124,7 +122,6 @@ impl Replicas {
         batches: Vec<RecordBatch>,
         deadline: Instant,
     ) -> Result<LogEnds, Error> {
-        self.require_copied_transactions()?;
         let target = self.claimed_partition(session, topic, partition)?;
         self.copy_to(&target, batches, CopyTransactions, deadline).await
     }
@@ -139,7 +136,6 @@ impl Replicas {
         end: EndCopied,
         deadline: Instant,
     ) -> Result<(), Error> {
-        self.require_copied_transactions()?;
         let target = self.claimed_partition(session, topic, partition)?;
         self.router.route(self, &target, end, deadline).await
     }
@@ -217,11 +213,6 @@ impl Replicas {
                 "aborted transactions that were copied only in part"
             );
         }
-    }
-
-    fn require_copied_transactions(&self) -> Result<(), Error> {
-        let result = self.router.image().require_level(COPIED_TRANSACTIONS_LEVEL, "this request");
-        result.map_err(|message| Error::new(ErrorKind::PolicyViolation, message))
     }
 }
 

@@ -1,12 +1,9 @@
 //! Counts the records of any partition, and converts a number of records into an offset.
-//!
-//! The calls need feature level 4. Below it, every offset counts as a record.
 
 use super::{READ_TIMEOUT, Replicas};
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use protocol::TopicPartition;
 use protocol::api::Isolation;
-use protocol::levels::COUNTS_LEVEL;
 use serde::{Deserialize, Serialize};
 use server_core::error::Error;
 use server_core::partition::{Freshness, Partition, StableEnds};
@@ -67,16 +64,6 @@ impl Replicas {
     /// the leader.
     #[boxed]
     pub async fn count_from(&self, at: &TopicPartition, start: u64) -> Result<Counted, Error> {
-        if !self.router.image().has_level(COUNTS_LEVEL) {
-            let stable = self.stable_ends(&at.topic, at.partition, Freshness::Leader).await?;
-            let StableEnds { ends, last_stable_offset } = stable;
-            let records = vec![last_stable_offset.saturating_sub(start.max(ends.log_start))];
-            return Ok(Counted {
-                log_start: ends.log_start,
-                high_watermark: ends.high_watermark,
-                records,
-            });
-        }
         let target = self.router.partition(&at.topic, at.partition)?;
         let call = CountRecords { starts: vec![start], needs_leader: true };
         Box::pin(self.router.route(self, &target, call, Instant::now() + READ_TIMEOUT)).await
@@ -94,10 +81,7 @@ impl Replicas {
         let call = CountRecords { starts, needs_leader: false };
         let counted = match self.serve(&target, call.clone(), deadline).await {
             Ok(counted) => counted,
-            Err(_) if self.router.image().has_level(COUNTS_LEVEL) => {
-                Box::pin(self.router.route(self, &target, call, deadline)).await.ok()?
-            }
-            Err(_) => return None,
+            Err(_) => Box::pin(self.router.route(self, &target, call, deadline)).await.ok()?,
         };
         Some(counted.records)
     }
@@ -111,11 +95,6 @@ impl Replicas {
         records: i64,
         isolation: Isolation,
     ) -> Result<u64, Error> {
-        if !self.router.image().has_level(COUNTS_LEVEL) {
-            let stable = self.stable_ends(&at.topic, at.partition, Freshness::Linearizable).await?;
-            let clamp = |offset: u64| offset.clamp(stable.ends.log_start, stable.end(isolation));
-            return Ok(clamp(clamp(from).saturating_add_signed(records)));
-        }
         let target = self.router.partition(&at.topic, at.partition)?;
         let call = SkipRecords { from, records, isolation };
         let deadline = Instant::now() + READ_TIMEOUT;

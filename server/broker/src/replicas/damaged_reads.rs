@@ -8,7 +8,6 @@ use super::{FetchBatches, Fetched, Replicas};
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use protocol::api::Isolation;
 use protocol::batch::RecordBatch;
-use protocol::levels::LOSSES_LEVEL;
 use serde::{Deserialize, Serialize};
 use server_core::client_limits::MemoryReservation;
 use server_core::error::{Error, ErrorKind};
@@ -101,7 +100,6 @@ impl Replicas {
             if peer != self.router.id()
                 && !differences.forbids_read(image.member(target.group, peer), &call.offsets)
                 && !self.router.node().is_silent(peer)
-                && image.version_of(peer).is_some_and(|it| it.level >= LOSSES_LEVEL)
                 && let Ok(Ok(Fetched { batches, .. })) =
                     self.router.call_broker(peer, target.group, call.clone(), deadline).await
                 && !batches.is_empty()

@@ -19,7 +19,6 @@ use super::disk_topics::{DiskTopics, LocalTopics};
 use crate::routing::Target;
 use futures::future::join;
 use parking_lot::Mutex;
-use protocol::levels::DISK_TOPICS_LEVEL;
 use raft::{Fault, GroupId, NodeId};
 use server_core::error::{Error, ErrorKind};
 use server_core::fan_out::join_all;
@@ -145,10 +144,7 @@ impl Replicas {
         let Some(topics) = self.disk_topics(self.router.id()) else { return };
         let image = self.router.image();
         let deadline = Instant::now() + CHECK_INTERVAL;
-        let others = image.brokers().map(|broker| broker.id).filter(|id| {
-            *id != self.router.id()
-                && image.version_of(*id).is_some_and(|it| it.level >= DISK_TOPICS_LEVEL)
-        });
+        let others = image.brokers().map(|broker| broker.id).filter(|id| *id != self.router.id());
         let calls = others.map(|broker| {
             self.router.call_broker(broker, METADATA_GROUP, DiskTopics::clone(&topics), deadline)
         });

@@ -100,7 +100,6 @@ impl Replicas {
     ) -> bool {
         let batches = &mut read.fetched.batches;
         if call.bytes_max == 0 || batches.is_empty() {
-            // A broker of release 0.5.0 returns one batch whatever the limit.
             batches.clear();
             return true;
         }

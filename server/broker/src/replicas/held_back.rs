@@ -3,15 +3,12 @@
 
 use super::Replicas;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
-use futures::{StreamExt, stream};
 use protocol::TopicName;
 use protocol::api::HeldPartition;
-use protocol::levels::{COPIED_TRANSACTIONS_LEVEL, TRANSACTIONS_LEVEL};
 use raft::{GroupId, NodeId, Role};
 use serde::{Deserialize, Serialize};
-use server_core::fan_out::{FanOut, join_all};
-use server_core::metadata::{Image, METADATA_GROUP, Placement};
-use server_core::partition::Freshness;
+use server_core::fan_out::join_all;
+use server_core::metadata::{METADATA_GROUP, Placement};
 use server_core::tasks::boxed;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,10 +16,8 @@ use tokio::time::Instant;
 
 /// How long the leaders may take. It is short, because the result only annotates another answer.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
-/// The maximum number of partitions that are asked concurrently below feature level 4.
-const LOOKUPS_IN_FLIGHT_MAX: usize = 32;
 
-/// Asks a broker which of these partitions it leads and are held back. Needs feature level 4.
+/// Asks a broker which of these partitions it leads and are held back.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetHeldBack(Vec<GroupId>);
 
@@ -51,13 +46,7 @@ impl Replicas {
         let placements: Vec<&Placement> =
             topics.into_iter().flat_map(|topic| topic.partitions.iter()).collect();
         let deadline = Instant::now() + LOOKUP_TIMEOUT;
-        let mut held = if image.has_level(COPIED_TRANSACTIONS_LEVEL) {
-            Box::pin(self.ask_brokers(&placements, deadline)).await
-        } else if image.has_level(TRANSACTIONS_LEVEL) {
-            Box::pin(self.ask_partitions(&image, &placements, deadline)).await
-        } else {
-            Vec::new()
-        };
+        let mut held = Box::pin(self.ask_brokers(&placements, deadline)).await;
         held.sort_unstable_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         // A deposed leader may respond as well.
         held.dedup_by(|a, b| a.topic == b.topic && a.partition == b.partition);
@@ -89,25 +78,6 @@ impl Replicas {
             response.ok().and_then(Result::ok).unwrap_or_default()
         });
         join_all(queries.collect::<Vec<_>>()).await.concat()
-    }
-
-    /// Asks each leader for its offsets, which do not tell the transactional id.
-    async fn ask_partitions(
-        &self,
-        image: &Image,
-        placements: &[&Placement],
-        deadline: Instant,
-    ) -> Vec<HeldPartition> {
-        let groups: Vec<GroupId> = placements.iter().map(|placement| placement.group).collect();
-        let lookups = stream::iter(groups).map(|group| async move {
-            let (topic, partition, ..) = image.group(group)?;
-            let stable = self.stable_ends_by(topic, partition, Freshness::Leader, deadline);
-            let stable = stable.await.ok()?;
-            let held = stable.last_stable_offset..stable.ends.high_watermark;
-            (!held.is_empty()).then(|| HeldPartition::new(topic.to_string(), partition.0, held))
-        });
-        let found: Vec<_> = lookups.as_completed(LOOKUPS_IN_FLIGHT_MAX).collect().await;
-        found.into_iter().flatten().collect()
     }
 
     fn held_back_here(&self, groups: &[GroupId]) -> Vec<HeldPartition> {

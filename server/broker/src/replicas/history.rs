@@ -13,7 +13,7 @@ use server_core::tasks::boxed;
 use server_core::transaction::TransactionalId;
 use tokio::time::Instant;
 
-/// Asks a partition's leader for its history. Needs feature level 2.
+/// Asks a partition's leader for its history.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetHistory;
 
@@ -26,7 +26,7 @@ impl Call for GetHistory {
     }
 }
 
-/// Asks a partition's leader for its history and its transactions. Needs feature level 4.
+/// Asks a partition's leader for its history and its transactions.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetTransactionHistory {
     lists_open: bool,
@@ -53,8 +53,7 @@ impl Call for GetTransactionHistory {
 plain_messages!(GetHistory, PartitionHistory, GetTransactionHistory, HistoryWithTransactions);
 
 impl Replicas {
-    /// Returns the history of a partition with its transactions. The cluster must be at feature
-    /// level 4.
+    /// Returns the history of a partition with its transactions.
     #[boxed]
     pub async fn transaction_history(
         &self,
@@ -65,19 +64,6 @@ impl Replicas {
         let target = self.router.partition(topic, partition)?;
         let call = GetTransactionHistory { lists_open };
         self.router.route(self, &target, call, Instant::now() + READ_TIMEOUT).await
-    }
-
-    /// Returns the history of a partition, including everything that was acknowledged before the
-    /// call.
-    #[boxed]
-    pub async fn history(
-        &self,
-        topic: &TopicName,
-        partition: PartitionId,
-    ) -> Result<PartitionHistory, Error> {
-        self.router.image().require_copies()?;
-        let target = self.router.partition(topic, partition)?;
-        self.router.route(self, &target, GetHistory, Instant::now() + READ_TIMEOUT).await
     }
 }
 

@@ -10,7 +10,6 @@ use super::request::Writer;
 use super::{AppendBatch, Durability, GetTail, Produced, Replicas};
 use crate::routing::{NotServed, Serve, Target, outcome_unknown};
 use protocol::batch::Sequenced;
-use protocol::levels::REQUEST_KEYS_LEVEL;
 use raft::{Acks, FlushPolicy, Offset, Term};
 use server_core::error::{Error, ErrorKind, ExpectedProducerState};
 use server_core::metadata::settings::{BATCH_BYTES_MAX, SchemaValidation, TimestampType};
@@ -71,8 +70,8 @@ impl Serve<AppendBatch> for Replicas {
         call: AppendBatch,
         deadline: Instant,
     ) -> Result<Produced, NotServed> {
-        // The sender does not know the level yet, and a stamped attempt may have come first.
-        if call.is_one_shot() && self.router.image().has_level(REQUEST_KEYS_LEVEL) {
+        // Only 0.6.0 sends this, while its metadata is behind, and a stamped attempt may have come first.
+        if call.is_one_shot() {
             let message = "the feature level was raised during the request";
             return Err(Error::new(ErrorKind::NotReady, message).into());
         }

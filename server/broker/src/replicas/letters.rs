@@ -7,7 +7,6 @@ use crate::routing::{Call, Message, NotServed, RetrySafety, Serve, Target};
 use bytes::Bytes;
 use protocol::TopicName;
 use protocol::batch::RecordBatch;
-use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
 use protocol::partitioner::{Murmur2, Partitioner};
 use raft::Acks;
 use server_core::error::{Error, ErrorKind};
@@ -15,7 +14,7 @@ use server_core::metadata::settings::BATCH_BYTES_MAX;
 use std::io;
 use tokio::time::Instant;
 
-/// Appends a batch with one dead letter. It needs feature level 4.
+/// Appends a batch with one dead letter.
 #[derive(Debug, Clone)]
 pub(crate) struct AppendLetter(pub(crate) AppendBatch);
 
@@ -75,9 +74,6 @@ impl Replicas {
         let target = self.router.partition(topic, partition)?;
         let bytes = batch.bytes().len();
         let append = AppendBatch { batch, acks: Acks::Quorum, expected_end: None };
-        if !image.has_level(QUEUE_EXTENSIONS_LEVEL) {
-            return self.append_batch(metadata, &target, append, None, deadline).await.map(drop);
-        }
         super::check_batch_size(
             &target.name,
             bytes,

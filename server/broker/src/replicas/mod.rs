@@ -100,7 +100,6 @@ use hosted::HostedReplicas;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::api::Isolation;
 use protocol::batch::{Compression, RecordBatch};
-use protocol::levels::TRANSACTIONS_LEVEL;
 use protocol::{PartitionId, TopicName};
 use raft::{Acks, GroupId};
 use schema_log::SchemaLog;
@@ -296,18 +295,8 @@ impl Replicas {
         }
         let deadline = Instant::now() + call.wait + READ_TIMEOUT + transfer_time;
         let target = &target;
-        let send = |fetch| async move {
-            if self.router.image().has_level(TRANSACTIONS_LEVEL) {
-                return self
-                    .router
-                    .route(self, target, ReadBatches { fetch, isolation }, deadline)
-                    .await;
-            }
-            let fetched: Fetched =
-                Box::pin(self.router.route(self, target, fetch, deadline)).await?;
-            let last_stable_offset = fetched.tail.high_watermark;
-            Ok(PartitionRead { fetched, last_stable_offset, aborted: Vec::new() })
-        };
+        let send =
+            |fetch| self.router.route(self, target, ReadBatches { fetch, isolation }, deadline);
         self.read_within_memory(target, call, deadline, send).await
     }
 
@@ -365,12 +354,7 @@ impl Replicas {
         deadline: Instant,
     ) -> Result<StableEnds, Error> {
         let target = self.router.partition(topic, partition)?;
-        if self.router.image().has_level(TRANSACTIONS_LEVEL) {
-            return self.router.route(self, &target, GetStableEnds { freshness }, deadline).await;
-        }
-        let ends =
-            Box::pin(self.router.route(self, &target, GetTail { freshness }, deadline)).await?;
-        Ok(StableEnds { ends, last_stable_offset: ends.high_watermark })
+        self.router.route(self, &target, GetStableEnds { freshness }, deadline).await
     }
 
     /// Advances the log start offset of a partition to `offset`.

@@ -6,7 +6,6 @@
 use super::serve::fetch_params;
 use super::{FetchBatches, LocalRead, ReadBatches, ReadReplica, ReadSource, Replicas};
 use crate::routing::{NotServed, Serve, Target};
-use protocol::levels::FOLLOWER_READS_LEVEL;
 use protocol::{PartitionId, TopicName};
 use raft::{GroupId, NodeId};
 use server_core::memory::{ReadMemory, attach};
@@ -21,10 +20,7 @@ impl Replicas {
     /// Returns the replicas from which this node serves a reader in `rack`. A node in another rack
     /// uses the leader, because the records cross racks anyway.
     pub fn read_source(&self, rack: Option<&str>) -> ReadSource {
-        let is_local = rack.is_some_and(|rack| {
-            let image = self.router.image();
-            image.has_level(FOLLOWER_READS_LEVEL) && image.rack_of(self.router.id()) == Some(rack)
-        });
+        let is_local = rack.is_some() && self.router.image().rack_of(self.router.id()) == rack;
         if is_local { ReadSource::LocalRack } else { ReadSource::Leader }
     }
 
@@ -143,7 +139,7 @@ impl Replicas {
 
     /// Returns the replicas in `rack` whose brokers are up and not being drained.
     fn live_replicas_in_rack(&self, image: &Image, group: GroupId, rack: &str) -> Vec<NodeId> {
-        let placement = image.placement(group).filter(|_| image.has_level(FOLLOWER_READS_LEVEL));
+        let placement = image.placement(group);
         let is_eligible = |node: &NodeId| {
             image.rack_of(*node) == Some(rack)
                 && image.state_of(*node) == BrokerState::Active

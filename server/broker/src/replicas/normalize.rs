@@ -21,14 +21,13 @@ use bytes::Bytes;
 use memchr::memmem::Finder;
 use protocol::batch::DELIVER_AT_HEADER;
 use protocol::batch::{BatchError, Compression, RecordBatch, RecordRef};
-use protocol::levels::QUEUE_EXTENSIONS_LEVEL;
 use raft::GroupId;
 use server_core::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use server_core::error::{Error, ErrorKind};
 use server_core::memory::decompression;
 use server_core::metadata::settings::{TimestampBounds, TimestampType};
 use server_core::metadata::{Settings, Topic};
-use server_core::queue::{DeliveryTimeBounds, delivery_time};
+use server_core::queue::DeliveryTimeBounds;
 use server_core::tasks::blocking;
 use std::sync::LazyLock;
 
@@ -194,16 +193,8 @@ impl Replicas {
         batch: RecordBatch,
     ) -> Result<(), Error> {
         let bounds = self.delivery_time_bounds(Some(topic));
-        let supported =
-            self.router.image().require_level(QUEUE_EXTENSIONS_LEVEL, "a delivery time");
         let partition = name.to_owned();
-        let check = move |index, record: &RecordRef<'_>| {
-            bounds.check(&partition, index, record)?;
-            if let (Err(message), Ok(Some(_))) = (&supported, delivery_time(record)) {
-                return Err(Error::new(ErrorKind::PolicyViolation, message.clone()));
-            }
-            Ok(())
-        };
+        let check = move |index, record: &RecordRef<'_>| bounds.check(&partition, index, record);
         visit_records(name, batch, check).await
     }
 

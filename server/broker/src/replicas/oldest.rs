@@ -36,7 +36,7 @@ plain_messages!(FindOldest, Vec<Option<TimedRecord>>);
 
 impl Replicas {
     /// Returns the first record from each of `starts` on, according to the local replica or else
-    /// any other. The result is empty if that does not respond, or is of an earlier release.
+    /// any other. The result is empty if that does not respond.
     pub(crate) async fn find_oldest(
         &self,
         at: &TopicPartition,

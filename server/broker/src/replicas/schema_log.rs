@@ -9,7 +9,6 @@ use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages
 use protocol::PartitionId;
 use protocol::api::{CopyKind, RECOVERY_EPOCH_STEP};
 use protocol::batch::{BatchError, RecordBatch};
-use protocol::levels::REGISTRY_LEVEL;
 use raft::{GroupId, Member};
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
@@ -87,8 +86,7 @@ struct LogIdentity {
     recovered_from: Option<Member>,
 }
 
-/// Asks the controller for a revision that covers every metadata change acknowledged so far. Needs
-/// feature level 5.
+/// Asks the controller for a revision that covers every metadata change acknowledged so far.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetRevision;
 
@@ -121,8 +119,7 @@ impl Serve<GetRevision> for Replicas {
 }
 
 impl Replicas {
-    /// Waits until this node has applied every metadata change that is committed now. Requires
-    /// feature level 5.
+    /// Waits until this node has applied every metadata change that is committed now.
     pub(crate) async fn await_current_metadata(&self, deadline: Instant) -> Result<(), Error> {
         let controller =
             Target::metadata(self.router.image().brokers().map(|broker| broker.id).collect());
@@ -134,7 +131,7 @@ impl Replicas {
 
 impl LogIdentity {
     fn of(image: &Image) -> Option<Self> {
-        let topic = image.topic(&topic_name()).ok().filter(|_| image.has_level(REGISTRY_LEVEL))?;
+        let topic = image.topic(&topic_name()).ok()?;
         let recovered_from = image.recovered_from(topic.partitions.first()?.group);
         Some(Self { topic: topic.id, recovered_from })
     }

@@ -8,8 +8,7 @@
 //! The control part is encoded with `storage::codec`, and `len` is its length. The context has the
 //! caller's timeout, and the stages are the serving broker's timing breakdown. Record batches
 //! follow exactly as they are stored in the log. Version 2 of a request's control part ends with a
-//! [permit](super::permits). From feature level 8, the details of an error follow `NotServed` in
-//! place of the batches.
+//! [permit](super::permits). The details of an error follow `NotServed` in place of the batches.
 //!
 //! Kinds below 16 belong to partitions, those from 16 to the cluster, from 32 to consumer groups,
 //! from 64 to backups and mirrors, from 80 to transactions, from 96 to queues, and from 140 to the
@@ -29,7 +28,7 @@ use storage::codec::{Decoder, Encoder};
 
 /// The size of a length prefix.
 const LENGTH_BYTES: usize = 4;
-/// The version of a control part that has a permit. It needs feature level 7.
+/// The version of a control part that has a permit.
 const PERMITTED_VERSION: u8 = 2;
 
 /// A request that one broker serves for another.
@@ -71,6 +70,12 @@ pub(crate) trait Call: Message + Clone + Sync + 'static {
     /// who sent it.
     fn is_relayable(&self) -> bool {
         true
+    }
+
+    /// Returns whether the call is sent while the cluster is below the lowest supported feature
+    /// level. Only those that lead it to that level are.
+    fn is_served_below_floor(&self) -> bool {
+        false
     }
 
     /// Returns a successful reply if the error only shows that an earlier attempt, whose response
@@ -257,11 +262,11 @@ pub(crate) fn encode_reply<R: Message>(reply: R) -> Vec<Bytes> {
     with_batches(&encoder.into_bytes(), batches)
 }
 
-/// Encodes an error reply as a list of buffers.
-pub(crate) fn encode_not_served(error: &NotServed, has_details: bool) -> Vec<Bytes> {
+/// Encodes an error reply as a list of buffers. Its details take the place of record batches, which
+/// release 0.6.0 ignores after an error, so they need no feature level.
+pub(crate) fn encode_not_served(error: &NotServed) -> Vec<Bytes> {
     let mut buffers = encode_parts(&Err::<(), _>(error), Vec::new());
     if let NotServed::Failed(Error { details, .. }) = error
-        && has_details
         && *details != ErrorDetails::default()
     {
         buffers.push(storage::codec::encode(details).into());
@@ -348,7 +353,7 @@ pub(crate) fn reencode_request<C: Call>(body: Bytes) -> io::Result<Vec<u8>> {
 #[cfg(fuzzing)]
 pub(crate) fn reencode_reply<C: Call>(body: Bytes) -> io::Result<Vec<u8>> {
     let reply = decode_reply::<C::Reply>(split_stages(body)?.1)?;
-    let buffers = reply.map_or_else(|error| encode_not_served(&error, true), encode_reply);
+    let buffers = reply.map_or_else(|error| encode_not_served(&error), encode_reply);
     Ok([&[0; LENGTH_BYTES][..], &buffers.concat()].concat())
 }
 
@@ -427,7 +432,7 @@ mod tests {
     fn a_not_served_reason_round_trips() {
         let error = NotServed::NotLeader { leader: Some(NodeId(3)), address: Some("h:1".into()) };
         let stages = Stages::since(Instant::now());
-        let body = joined(&with_stages(&stages, encode_not_served(&error, true)));
+        let body = joined(&with_stages(&stages, encode_not_served(&error)));
         assert_eq!(decode_response(body).unwrap().1, Err(error));
     }
 
@@ -437,13 +442,14 @@ mod tests {
         let details = ErrorDetails { cause: Some(ErrorCause::TieredStorage), lost: Some(30..40) };
         let detailed = NotServed::Failed(Error { details, ..plain.clone() });
         let stages = Stages::since(Instant::now());
-        let encode =
-            |has_details| joined(&with_stages(&stages, encode_not_served(&detailed, has_details)));
+        let encode = |error: &NotServed| joined(&with_stages(&stages, encode_not_served(error)));
         let fields = (plain.kind, &plain.message, plain.range, plain.retry_after, plain.due);
         assert_eq!(storage::codec::encode(&plain), storage::codec::encode(&fields));
-        assert!(encode(true).starts_with(&encode(false)));
-        assert_eq!(decode_response(encode(false)).unwrap().1, Err(plain.into()));
-        assert_eq!(decode_response(encode(true)).unwrap().1, Err(detailed.clone()));
+        let plain = NotServed::Failed(plain);
+        assert!(encode(&detailed).starts_with(&encode(&plain)));
+        for error in [plain, detailed] {
+            assert_eq!(decode_response(encode(&error)).unwrap().1, Err(error));
+        }
     }
 
     proptest! {

@@ -23,6 +23,7 @@ pub(super) struct Properties {
     pub(super) wait: Duration,
     pub(super) is_cancellable: bool,
     pub(super) is_relayable: bool,
+    pub(super) is_served_below_floor: bool,
 }
 
 /// A call that can be sent to another broker.
@@ -48,6 +49,7 @@ impl<C: Call> AnyCall for C {
             wait: self.wait(),
             is_cancellable: self.is_cancellable(),
             is_relayable: self.is_relayable(),
+            is_served_below_floor: self.is_served_below_floor(),
         }
     }
 

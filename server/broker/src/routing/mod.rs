@@ -14,7 +14,7 @@
 //! is retriable the call is retried, and otherwise the outcome stays unknown.
 //!
 //! An unanswered attempt may still be on its way. [Permits](permits) keep it from taking effect
-//! after its retry. Below their feature level, a write that needs one is not retried.
+//! after its retry.
 //!
 //! A hung broker delays a call only until failover. Once another broker leads, the old leader's
 //! response is awaited only briefly, and a broker that sends no heartbeats is not called at all.
@@ -60,7 +60,6 @@ use leader_search::{AttemptFailure, LeaderSearch};
 use leaders::FailedLeaderLookups;
 use parking_lot::Mutex;
 use permits::Permits;
-use protocol::levels::{PERMITS_LEVEL, RELAY_LEVEL};
 use protocol::{PartitionId, TopicName};
 use raft::{CallError, Group, GroupId, Node, NodeId, Role};
 use relay::Envelope;
@@ -123,7 +122,7 @@ struct Path {
     broker: NodeId,
     /// The broker that relays the call, if any.
     via: Option<NodeId>,
-    /// Whether the call is retried. It stays the same if the feature level changes meanwhile.
+    /// Whether the call is retried.
     safety: RetrySafety,
 }
 
@@ -198,6 +197,19 @@ impl Router {
         self.images.clone()
     }
 
+    /// Waits until this node's metadata has the lowest feature level at which it serves.
+    pub(crate) async fn await_floor(&self) {
+        // The sender is dropped only when the node stops, and then nothing is served either.
+        if self.images().wait_for(|image| !image.is_below_floor()).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    #[boxed]
+    async fn await_floor_until(&self, deadline: Instant) -> Result<(), Error> {
+        timeout_at(deadline, self.await_floor()).await.or_else(|_| self.image().check_floor())
+    }
+
     /// Returns the name of a group for use in messages.
     pub(crate) fn name_of(&self, group: GroupId) -> String {
         self.image().name_of(group)
@@ -235,15 +247,12 @@ impl Router {
         deadline: Instant,
     ) -> Result<(), Error> {
         let call = routed.call().properties();
-        let needs_permit = call.lateness != Lateness::Harmless;
-        let has_permit = needs_permit && self.image().has_level(PERMITS_LEVEL);
-        let is_once = has_permit && call.lateness == Lateness::Once(());
-        let safety = match retry_safety(call) {
-            RetrySafety::Idempotent if needs_permit && !has_permit => RetrySafety::NonIdempotent,
-            safety @ (RetrySafety::Idempotent | RetrySafety::NonIdempotent | RetrySafety::Safe) => {
-                safety
-            }
-        };
+        if !call.is_served_below_floor && self.images.borrow().is_below_floor() {
+            self.await_floor_until(deadline).await?;
+        }
+        let has_permit = call.lateness != Lateness::Harmless;
+        let is_once = call.lateness == Lateness::Once(());
+        let safety = retry_safety(call);
         let mut unanswered = None;
         let mut search = LeaderSearch::default();
         loop {
@@ -304,7 +313,7 @@ impl Router {
     }
 
     fn may_relay(&self, call: Properties, via: NodeId) -> bool {
-        via != self.id() && call.is_relayable && self.image().has_level(RELAY_LEVEL)
+        via != self.id() && call.is_relayable
     }
 
     /// Returns a broker that may relay calls to a group with one replica. Such a group has no

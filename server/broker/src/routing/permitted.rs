@@ -12,7 +12,7 @@ use server_core::error::{Error, ErrorKind, WriteOutcome};
 use storage::planted;
 use tokio::time::{Instant, timeout_at};
 
-/// Revokes the permit of an unanswered attempt, and requests the next. It needs feature level 7.
+/// Revokes the permit of an unanswered attempt, and requests the next.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct GetPermit {
     previous: Option<Permit>,

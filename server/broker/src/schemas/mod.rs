@@ -20,7 +20,6 @@ use super::cluster::Cluster;
 use super::replicas::Replicas;
 use super::routing::Router;
 use compiled::CompiledSchemas;
-use protocol::levels::REGISTRY_LEVEL;
 use schema::Lookup;
 use server_core::error::{Error, ErrorKind};
 use server_core::registry::limits::CATALOG_BYTES_MAX;
@@ -67,7 +66,7 @@ impl Schemas {
     /// Returns who writes the topic, or `None` if there is no topic that this registry could read.
     pub fn owner(&self) -> Option<SchemaTopicOwner> {
         let image = self.router.image();
-        let topic = image.topic(&topic_name()).ok().filter(|_| image.has_level(REGISTRY_LEVEL))?;
+        let topic = image.topic(&topic_name()).ok()?;
         let is_built_in = topic.settings.is_registry();
         Some(if is_built_in { SchemaTopicOwner::BuiltIn } else { SchemaTopicOwner::Other })
     }
@@ -80,12 +79,6 @@ impl Schemas {
 
     /// Returns a catalog with every change that was acknowledged before the call.
     pub async fn current(&self, deadline: Instant) -> Result<Catalog, Error> {
-        if let Err(message) =
-            self.router.image().require_level(REGISTRY_LEVEL, "the schema registry")
-        {
-            self.cluster.check_caught_up()?;
-            return Err(Error::new(ErrorKind::PolicyViolation, message));
-        }
         if planted!(SchemaReadStale) {
             return Ok(self.cached());
         }

@@ -35,7 +35,6 @@ impl Tiering {
             let mut leftovers = Leftovers::default();
             let mut unknown = Vec::new();
             if (is_due || !has_listed)
-                && self.has_manifests()
                 && self.is_location_usable()
                 && let Ok(stored) = self.topic_directories().await
             {

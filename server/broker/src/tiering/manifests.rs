@@ -58,7 +58,7 @@ impl Tiering {
     /// whether the leader may upload. If the manifest is of another history, keeps it and moves
     /// past its revisions.
     pub(super) async fn inspect(&self, partition: &Partition) -> Result<bool, TieringError> {
-        if !self.has_manifests() || self.described(partition).is_some() {
+        if self.described(partition).is_some() {
             return Ok(true);
         }
         let group = partition.raft_group();

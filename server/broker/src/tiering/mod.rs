@@ -33,7 +33,6 @@ pub(crate) use discard::{DiscardOffsets, ForceDiscard};
 pub(crate) use location::CheckLocation;
 pub(crate) use ownership::ChangeLocation;
 pub use recovery::StoredPartition;
-pub(crate) use status::GetLevel5TierStatus;
 pub(crate) use status::GetTierStatus;
 pub use status::{
     DiscardedOffsets, PartitionTierStatus, TierBounds, TierStatus, UnreadableOffsets,
@@ -45,7 +44,6 @@ use crate::routing::Router;
 use location::LocationState;
 use manifests::Described;
 use parking_lot::Mutex;
-use protocol::levels::TIER_MANIFESTS_LEVEL;
 use raft::GroupId;
 use server_core::config::{Config, LiveConfig};
 use server_core::partition::Partition;
@@ -129,11 +127,6 @@ impl Tiering {
             Box::pin(self.keep_sweeping()),
             Box::pin(self.keep_removing_topics())
         );
-    }
-
-    /// Returns whether the location has generations and manifests. Until then nothing is deleted.
-    fn has_manifests(&self) -> bool {
-        self.router.image().has_level(TIER_MANIFESTS_LEVEL)
     }
 
     /// Sets the location of the tier. Only the first call has an effect.

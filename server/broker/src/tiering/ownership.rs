@@ -17,7 +17,6 @@ use super::error::TieringError;
 use super::leader::deadline;
 use super::{Tiering, check_interval};
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
-use protocol::levels::{TIER_MANIFESTS_LEVEL, TIERING_LEVEL};
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::tier_location::{Generation, LocationChange, TAKEOVER_STEP};
@@ -170,7 +169,6 @@ impl Tiering {
         let is_needed = self.location.lock().ownership.baseline.is_none();
         if is_needed
             && self.has_store()
-            && self.router.image().has_level(TIERING_LEVEL)
             && Box::pin(self.replicas.await_current_metadata(deadline())).await.is_ok()
         {
             let newest = self.router.image().tier_location().number();
@@ -213,9 +211,8 @@ impl Tiering {
             // The other cluster may have written manifests that this node has not seen.
             self.manifests.lock().clear();
         }
-        let is_owned = verdict?;
-        if !is_owned || !self.has_manifests() {
-            return Ok(is_owned);
+        if !verdict? {
+            return Ok(false);
         }
         let period = self.period();
         if self.location.lock().ownership.is_due(period) {
@@ -282,8 +279,6 @@ impl Tiering {
         let refusal = |kind, reason: &dyn std::fmt::Display| {
             Error::new(kind, format!("broker {}: {reason}", self.router.id()))
         };
-        let level = self.router.image().require_level(TIER_MANIFESTS_LEVEL, "this request");
-        level.map_err(|message| Error::new(ErrorKind::PolicyViolation, message))?;
         self.check_location().await.map_err(|error| refusal(ErrorKind::IllegalState, &error))?;
         let before = self.router.image();
         let (stored, is_damaged) = match self.read_generation().await {

@@ -1,4 +1,4 @@
-//! Inter-broker calls for transactions. They need feature level 2.
+//! Inter-broker calls for transactions.
 
 use crate::groups::TransactionOffsets;
 use crate::replicas::Produced;

@@ -131,8 +131,6 @@ impl Transactions {
         target: &Target,
         deadline: Instant,
     ) -> Result<Leader<'_>, NotServed> {
-        // Another node has seen the level finalized, so this one will soon.
-        self.check_enabled().map_err(|_disabled| NotServed::no_leader())?;
         let coordinator = self.coordinator(target.group)?;
         let term =
             coordinator.term().ok_or_else(|| self.router.not_leader(coordinator.group.leader()))?;

@@ -12,7 +12,6 @@ use futures::future::try_join_all;
 use protocol::api::{
     TransactionPage, TransactionPartition, TransactionState, TransactionSummary, TransactionView,
 };
-use protocol::levels::TRANSACTIONS_LEVEL;
 use protocol::{PartitionId, TopicName};
 use server_core::coordinator::transactions::{AbortCause, Action, Ending, Producer};
 use server_core::error::{Error, ErrorKind};
@@ -109,13 +108,11 @@ impl Transactions {
         let limit = filter.limit.clamp(1, LISTED_TRANSACTIONS_MAX);
         // One more than the limit shows whether another page follows.
         let call = ListTransactions(TransactionFilter { limit: limit + 1, ..filter });
-        let queries = image.coordinators().filter(|_| image.has_level(TRANSACTIONS_LEVEL)).map(
-            |(name, placement)| {
-                let target = Target::from_placement(name, placement);
-                let call = call.clone();
-                async move { Box::pin(self.router.route(self, &target, call, deadline)).await }
-            },
-        );
+        let queries = image.coordinators().map(|(name, placement)| {
+            let target = Target::from_placement(name, placement);
+            let call = call.clone();
+            async move { Box::pin(self.router.route(self, &target, call, deadline)).await }
+        });
         let mut transactions = try_join_all(queries.collect::<Vec<_>>()).await?.concat();
         transactions.sort_unstable_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
         let has_more = transactions.len() > limit;
@@ -136,7 +133,7 @@ impl Transactions {
             after: None,
             limit: usize::MAX,
         };
-        let led = if self.is_enabled() { self.led_coordinators() } else { Vec::new() };
+        let led = self.led_coordinators();
         let queries = led.iter().map(|coordinator| {
             let target = self.target(coordinator.group.id());
             let call = ListTransactions(all.clone());

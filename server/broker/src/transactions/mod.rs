@@ -45,7 +45,6 @@ use coordinator::Coordinator;
 use describe::EndCounters;
 use driver::MarkerPermits;
 use parking_lot::Mutex;
-use protocol::levels::TRANSACTIONS_LEVEL;
 use raft::{Group, GroupId};
 use server_core::config::LiveConfig;
 use server_core::coordinator::TransactionsReader;
@@ -95,11 +94,6 @@ impl Transactions {
         }
     }
 
-    /// Returns whether the cluster's feature level allows transactions.
-    pub fn is_enabled(&self) -> bool {
-        self.router.image().has_level(TRANSACTIONS_LEVEL)
-    }
-
     /// Starts coordinating the transactions of a replica that was just opened, until it is closed.
     pub(super) fn add_coordinator(self: &Arc<Self>, group: Group, state: TransactionsReader) {
         let coordinator = Arc::new(Coordinator::new(group, state));
@@ -124,11 +118,6 @@ impl Transactions {
         MemoryPart::new("transactions", bytes, coordinators.len() * MEMORY_BYTES_MAX)
     }
 
-    fn check_enabled(&self) -> Result<(), Error> {
-        let result = self.router.image().require_level(TRANSACTIONS_LEVEL, "a transaction");
-        result.map_err(|message| Error::new(ErrorKind::PolicyViolation, message))
-    }
-
     /// Returns a coordinator whose replica is open on this node.
     fn coordinator(&self, group: GroupId) -> Result<Arc<Coordinator>, NotServed> {
         self.coordinators.lock().get(&group).cloned().ok_or_else(NotServed::no_leader)
@@ -145,7 +134,6 @@ impl Transactions {
         id: &TransactionalId,
         deadline: Instant,
     ) -> Result<Target, Error> {
-        self.check_enabled()?;
         let hashed = self.groups.coordinator_for(id.as_str(), deadline).await?;
         let image = self.router.image();
         let internal =

@@ -77,7 +77,6 @@ impl Transactions {
         write: AtomicWrite<'_>,
         deadline: Instant,
     ) -> Result<TransactionReceipt, Error> {
-        self.check_enabled()?;
         let AtomicWrite { appends, offsets, key } = write;
         let partitions = seal(appends, offsets.is_some())?;
         let offsets =
@@ -127,7 +126,6 @@ impl Transactions {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Option<TransactionReceipt>, Error>> {
         Box::pin(async move {
-            self.check_enabled()?;
             let (target, reply) = self.begin(Some(key), Vec::new(), deadline).await?;
             let Reply::Leased(Lease { id, serial, .. }) = reply else {
                 return duplicate_receipt(reply).map(Some);

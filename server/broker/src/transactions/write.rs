@@ -52,7 +52,6 @@ impl Transactions {
         partition: &LocalPartition,
         produce: LocalProduce,
     ) -> Result<StartedAppend, NotServed> {
-        self.check_enabled()?;
         check_not_reserved(&write.id)?;
         self.start(write, partition.target(), produce, true).await
     }
@@ -68,7 +67,7 @@ impl Transactions {
         session: ClassicSession<'_>,
         offsets: Vec<NewOffset>,
     ) -> Result<(), ClassicError> {
-        self.check_enabled().and_then(|()| check_not_reserved(id)).map_err(ClassicError::Failed)?;
+        check_not_reserved(id).map_err(ClassicError::Failed)?;
         let (target, by) = self.groups.transactional_committer(group, session).await?;
         let offsets = self.groups.transaction_offsets(group.clone(), by, offsets);
         let offsets = offsets.map_err(ClassicError::Failed)?;

@@ -5,13 +5,10 @@
 //! entries must still be applied with the old value. The same holds for the `encoded_bytes_max`
 //! methods that add up these sizes.
 
-/// The maximum number of groups per coordinator, below feature level 6.
-pub const GROUPS_MAX: usize = 1000;
+use crate::history::rules::{SMALL_GROUPS_MAX, SMALL_OFFSETS_MAX};
+
 /// The maximum number of members per group.
 pub const MEMBERS_MAX: usize = 1000;
-/// The maximum number of committed offsets per coordinator, across all its groups, below feature
-/// level 6.
-pub const OFFSETS_MAX: usize = 50_000;
 /// The maximum encoded size in bytes of a coordinator's state. The checkpoint and its framing must
 /// fit into one codec value.
 pub const STATE_BYTES_MAX: usize = 12 << 20;
@@ -32,9 +29,9 @@ pub struct Capacity {
 }
 
 impl Capacity {
-    pub const SMALL: Self = Self { groups: GROUPS_MAX, offsets: OFFSETS_MAX };
-    /// The limits from feature level 6 on. The default 16 coordinators hold 100,000 groups without
-    /// a warning.
+    /// The limits of entries from below feature level 6.
+    pub const SMALL: Self = Self { groups: SMALL_GROUPS_MAX, offsets: SMALL_OFFSETS_MAX };
+    /// The current limits. The default 16 coordinators hold 100,000 groups without a warning.
     pub const LARGE: Self = Self { groups: 10_000, offsets: 100_000 };
 }
 

@@ -150,15 +150,14 @@ pub enum Command {
         classic: ClassicGroup,
     },
     /// Stores a classic group as `StoreClassic` does, but counts only its growth against the
-    /// coordinator's size limit. Requires feature level 2.
+    /// coordinator's size limit.
     ReplaceClassic {
         /// The group whose state is stored.
         group: GroupName,
         /// The state that replaces the stored one.
         classic: ClassicGroup,
     },
-    /// Removes the offsets of topics that a group no longer subscribes to. Requires feature
-    /// level 2.
+    /// Removes the offsets of topics that a group no longer subscribes to.
     ExpireOffsets {
         /// The group whose offsets expire.
         group: GroupName,
@@ -168,7 +167,7 @@ pub enum Command {
         /// An offset that was committed after this time stays.
         committed_by_ms: i64,
     },
-    /// Stores offsets that take effect if their transaction commits. Requires feature level 2.
+    /// Stores offsets that take effect if their transaction commits.
     CommitPending {
         /// The transaction and its offsets.
         commit: PendingCommit,
@@ -177,7 +176,7 @@ pub enum Command {
         /// The coordinator's wall-clock time in milliseconds.
         at_ms: i64,
     },
-    /// Stores or drops the pending offsets of a transaction. Requires feature level 2.
+    /// Stores or drops the pending offsets of a transaction.
     ResolvePending {
         /// The transaction that has ended.
         key: TransactionKey,
@@ -186,7 +185,7 @@ pub enum Command {
         /// The coordinator's wall-clock time in milliseconds.
         at_ms: i64,
     },
-    /// Changes the coordinator's transactions rather than its groups. Requires feature level 2.
+    /// Changes the coordinator's transactions rather than its groups.
     Transaction(TransactionCommand),
 }
 

@@ -1,5 +1,4 @@
-//! The commands that tell the processes of a member apart when they are applied. They require
-//! feature level 4.
+//! The commands that tell the processes of a member apart when they are applied.
 //!
 //! A leader checks a request before it proposes a command, but the proposal may wait while another
 //! process replaces the member. Only a check in the state machine is ordered against that
@@ -45,7 +44,7 @@ pub enum KafkaMember {
 }
 
 impl KafkaMember {
-    /// Returns the closest committer that a cluster below feature level 4 can replicate.
+    /// Returns the committer that the member stands for.
     pub fn committer(&self) -> Committer {
         match self {
             Self::Classic { generation, .. } => Committer::Classic { generation: *generation },

@@ -17,6 +17,8 @@
 //! subscriptions, targets and commits, and never a command that frees space.
 
 mod invariants;
+#[path = "../history/groups.rs"]
+mod old_format;
 mod resets;
 
 use super::applied::{Applied, ApplyResult};
@@ -59,21 +61,8 @@ struct Entry {
     bytes: usize,
 }
 
-/// The checkpoint format version that includes classic groups. Version 1 is [`CheckpointV1`].
+/// The checkpoint format version that includes classic groups.
 const FORMAT_VERSION: u8 = 2;
-
-/// Version 1 of the checkpoint format, which has no classic groups.
-#[derive(Deserialize)]
-struct CheckpointV1 {
-    entries: BTreeMap<GroupName, (Arc<Group>, Offsets)>,
-}
-
-impl From<CheckpointV1> for Groups {
-    fn from(checkpoint: CheckpointV1) -> Self {
-        let entry = |(name, (group, offsets))| (name, Entry { group, offsets, ..Entry::default() });
-        Self { entries: checkpoint.entries.into_iter().map(entry).collect(), ..Self::default() }
-    }
-}
 
 /// All groups of one coordinator.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -177,19 +166,10 @@ impl Groups {
         self.bytes + self.pending.size().1 + 2 * LENGTH_BYTES_MAX
     }
 
-    /// Returns the error with which [`Groups::apply`] would refuse to store a classic group within
-    /// `capacity`; other commands pass.
-    ///
-    /// The leader calls this before it proposes. The state of a classic group has no bound of its
-    /// own, and one that exceeds the codec's limit must never enter the log.
-    pub fn check_proposal(&self, capacity: Capacity, command: &Command) -> Result<(), Error> {
-        if let Command::StoreClassic { group, classic } = command {
-            self.check_classic(capacity, group, classic, 0)
-        } else if let Command::ReplaceClassic { group, classic } = command {
-            self.check_classic(capacity, group, classic, self.classic_bytes(group))
-        } else {
-            Ok(())
-        }
+    /// Rejects a classic group that is too large for the coordinator before it is proposed.
+    pub fn check_proposal(&self, command: &Command) -> Result<(), Error> {
+        let Command::ReplaceClassic { group, classic } = command else { return Ok(()) };
+        self.check_classic(Capacity::LARGE, group, classic, self.classic_bytes(group))
     }
 
     /// Returns the groups that have neither members nor offsets, each with the time at which it
@@ -369,7 +349,7 @@ impl Groups {
     /// Decodes a checkpoint in the current or the previous format version.
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
         let mut groups: Self = match storage::codec::version_of(bytes) {
-            1 => storage::codec::decode::<CheckpointV1>(bytes)?.into(),
+            1 => storage::codec::decode::<old_format::CheckpointV1>(bytes)?.into(),
             FORMAT_VERSION => storage::codec::decode(bytes)?,
             version => {
                 let message = format!(

@@ -1,6 +1,6 @@
 //! Tests of the state that spans groups: offsets, group removal and size limits.
 
-use super::super::limits::{GROUPS_MAX, MEMBERS_MAX, METADATA_BYTES_MAX, OFFSETS_MAX};
+use super::super::limits::{MEMBERS_MAX, METADATA_BYTES_MAX};
 use super::super::offsets::{self, CommitRule};
 use super::super::planner;
 use super::super::target::TopicShape;
@@ -308,7 +308,7 @@ mod beyond_the_limit {
     #[test]
     fn of_groups_no_group_is_created() {
         let mut groups = Groups::default();
-        for number in 0..GROUPS_MAX {
+        for number in 0..Capacity::SMALL.groups {
             groups.apply(explicit(&format!("g{number}"), vec![])).unwrap();
         }
         for command in [explicit("x", vec![]), join("x", spec("m", &["t"]))] {
@@ -322,7 +322,7 @@ mod beyond_the_limit {
     #[test]
     fn of_offsets_no_offset_is_stored() {
         let mut groups = Groups::default();
-        let count = u32::try_from(OFFSETS_MAX).unwrap();
+        let count = u32::try_from(Capacity::SMALL.offsets).unwrap();
         let rows =
             partitions("t", 0..count).into_iter().map(|partition| offset_commit(partition, 0));
         groups.apply(explicit("g", rows.collect())).unwrap();

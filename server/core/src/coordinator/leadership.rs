@@ -14,7 +14,7 @@ pub use super::clock::Moment;
 use super::clock::SessionClock;
 use super::deliveries::Deliveries;
 use super::planner::Planner;
-use super::retention::{Retention, RetentionPolicy};
+use super::retention::Retention;
 use super::share::ShareGroups;
 use super::visibility::Catalog;
 use super::{
@@ -41,9 +41,12 @@ pub struct Leadership {
     /// The last metadata revision at which no orphaned offsets were found.
     orphan_free_revision: Option<u64>,
     retention: Retention,
-    retention_policy: RetentionPolicy,
+    offset_retention: Option<Duration>,
     pub share_groups: ShareGroups,
 }
+
+/// How long unused offsets are kept until a retention is set.
+const OFFSET_RETENTION_DEFAULT: Duration = Duration::from_hours(24 * 7);
 
 /// The leader's state for a member with server-side delivery.
 #[derive(Debug)]
@@ -99,8 +102,8 @@ impl Leadership {
     }
 
     /// Sets how long unused groups and offsets are kept from now on.
-    pub fn set_retention(&mut self, policy: RetentionPolicy) {
-        self.retention_policy = policy;
+    pub fn set_retention(&mut self, retention: Duration) {
+        self.offset_retention = Some(retention);
     }
 
     /// Returns the state of a member with server-side delivery, creating it for a new join attempt.
@@ -154,7 +157,8 @@ impl Leadership {
             }
         }
         self.check_orphans(groups, catalog.topics, at.now, &mut due);
-        let expired = self.retention.due(groups, catalog.topics, at, self.retention_policy);
+        let retention = self.offset_retention.unwrap_or(OFFSET_RETENTION_DEFAULT);
+        let expired = self.retention.due(groups, catalog.topics, at, retention);
         due.commands.extend(expired.commands);
         if let Some(next) = expired.next {
             due.schedule_check(next);

@@ -3,7 +3,7 @@
 //! checkpoint size of every replica.
 
 // The state machine enforces these limits, so they cannot change without a feature level.
-pub use super::apply_limits::{Capacity, GROUPS_MAX, MEMBERS_MAX, OFFSETS_MAX, STATE_BYTES_MAX};
+pub use super::apply_limits::{Capacity, MEMBERS_MAX, STATE_BYTES_MAX};
 
 /// The maximum memory in bytes of the members of all share groups of a coordinator.
 pub const SHARE_MEMBERS_BYTES_MAX: usize = 16 << 20;

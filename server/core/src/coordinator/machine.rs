@@ -17,6 +17,7 @@ use super::pending::PendingOffsets;
 use super::resets::StoredResets;
 use super::transactions::{TransactionCommand, TransactionResult, Transactions};
 use crate::error::Error;
+use crate::history::rules::LARGE_CAPACITY_PREFIX;
 use crate::invariants::enforce;
 use parking_lot::RwLock;
 use raft::{Machine, Position};
@@ -27,29 +28,18 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 /// The version of a checkpoint that has the groups, their pending offsets and the transactions. A
-/// coordinator without transactions stores only the groups, which nodes below feature level 2 can
-/// read.
+/// coordinator without transactions and resets stores only the groups.
 const VERSION_WITH_TRANSACTIONS: u8 = 3;
 /// The version that adds the resets of each group, from feature level 7 on.
 const VERSION_WITH_RESETS: u8 = 4;
 
-/// The first byte of an entry that is applied with [`Capacity::LARGE`]. The encoded command
-/// follows. No format of the codec starts with it.
-const LARGE_CAPACITY_PREFIX: u8 = 0x80;
-/// Replaces that byte in an entry from which on [resets](super::resets) are recorded.
+/// The first byte of every new entry. From the first such entry on, [resets](super::resets) are
+/// recorded. No format of the codec starts with it.
 const RESETS_PREFIX: u8 = 0x81;
 
-/// Returns the entry that applies an encoded command by the rules of feature level 7.
+/// Returns the entry that applies an encoded command by the current rules.
 pub fn entry_with_resets(mut command: Vec<u8>) -> Vec<u8> {
     command.insert(0, RESETS_PREFIX);
-    command
-}
-
-/// Returns the entry that applies an encoded command with the given capacity.
-pub fn entry_within(capacity: Capacity, mut command: Vec<u8>) -> Vec<u8> {
-    if capacity == Capacity::LARGE {
-        command.insert(0, LARGE_CAPACITY_PREFIX);
-    }
     command
 }
 

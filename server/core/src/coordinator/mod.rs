@@ -71,7 +71,6 @@ pub use name::{GroupName, InstanceId, MemberId};
 pub use offsets::{CommitRule, Committed, Committer, OffsetCommit, Offsets};
 pub use partitions::Partitions;
 pub use pending::PendingCommit;
-pub use retention::RetentionPolicy;
 pub use sessions::{Due, Sessions};
 pub use starts::Starts;
 pub use subscription::{Subscription, TopicPattern};

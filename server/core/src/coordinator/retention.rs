@@ -30,21 +30,6 @@ const VACANT_MAX: Duration = Duration::from_mins(10);
 /// The longest time between two checks.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_mins(1);
 
-/// The retention settings for unused offsets and groups.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RetentionPolicy {
-    /// How long unused offsets are kept.
-    pub offsets: Duration,
-    /// Whether single offsets of a group with members expire, which requires feature level 2.
-    pub expires_unsubscribed: bool,
-}
-
-impl Default for RetentionPolicy {
-    fn default() -> Self {
-        Self { offsets: Duration::from_hours(24 * 7), expires_unsubscribed: false }
-    }
-}
-
 /// The leader's unreplicated state for expiring offsets.
 #[derive(Debug, Default)]
 pub(super) struct Retention {
@@ -61,14 +46,14 @@ impl Retention {
         groups: &Groups,
         topics: &Topics,
         Moment { now, ms }: Moment,
-        policy: RetentionPolicy,
+        retention: Duration,
     ) -> Due {
         let mut due = Due { commands: Vec::new(), next: None };
         if groups.iter().len() == 0 {
             self.unsubscribed.clear();
             return due;
         }
-        let interval = (policy.offsets / 4).min(CHECK_INTERVAL_MAX);
+        let interval = (retention / 4).min(CHECK_INTERVAL_MAX);
         if let Some(next) = self.last_check.map(|last| last + interval).filter(|next| now < *next) {
             due.schedule_check(next);
             return due;
@@ -76,7 +61,7 @@ impl Retention {
         self.last_check = Some(now);
         due.schedule_check(now + interval);
 
-        let retention_ms = milliseconds(policy.offsets);
+        let retention_ms = milliseconds(retention);
         due.commands = groups.abandoned(ms, retention_ms);
         let early_removal_ms = milliseconds(VACANT_MAX)..retention_ms;
         for (idle_since_ms, group) in groups.vacant() {
@@ -87,11 +72,10 @@ impl Retention {
 
         self.track_unsubscribed(groups, topics, now);
         let committed_by_ms = ms.saturating_sub(retention_ms);
-        for (name, unsubscribed) in self.unsubscribed.iter().filter(|_| policy.expires_unsubscribed)
-        {
+        for (name, unsubscribed) in &self.unsubscribed {
             let offsets = groups.offsets(name).into_iter().flat_map(Offsets::iter);
             let expired = offsets.filter(|(partition, stored)| {
-                let is_old = |since: &Instant| now.duration_since(*since) >= policy.offsets;
+                let is_old = |since: &Instant| now.duration_since(*since) >= retention;
                 stored.committed_at_ms <= committed_by_ms
                     && unsubscribed.get(&partition.topic).is_some_and(is_old)
             });
@@ -149,8 +133,7 @@ mod tests {
     use storage::Offset;
 
     const DAY: Duration = Duration::from_hours(24);
-    const POLICY: RetentionPolicy =
-        RetentionPolicy { offsets: DAY.saturating_mul(7), expires_unsubscribed: true };
+    const RETENTION: Duration = DAY.saturating_mul(7);
 
     struct Coordinator {
         groups: Groups,
@@ -192,14 +175,16 @@ mod tests {
             self.groups.apply(Command::Subscribe { group, member, subscription }).unwrap();
         }
 
-        fn due(&mut self, at: Duration, policy: RetentionPolicy) -> Vec<Command> {
+        fn due(&mut self, at: Duration, retention: Duration) -> Vec<Command> {
             let at = Moment { now: self.start + at, ms: milliseconds(at) };
-            self.retention.due(&self.groups, &topics(1, &[("t", 1), ("u", 1)]), at, policy).commands
+            self.retention
+                .due(&self.groups, &topics(1, &[("t", 1), ("u", 1)]), at, retention)
+                .commands
         }
 
         /// Applies the pending expiry commands and returns the topics that still have offsets.
         fn retained_topics(&mut self, at: Duration) -> Vec<String> {
-            for command in self.due(at, POLICY) {
+            for command in self.due(at, RETENTION) {
                 self.groups.apply(command).unwrap();
             }
             let offsets = self.groups.offsets(&group("g")).into_iter().flat_map(Offsets::iter);
@@ -216,8 +201,6 @@ mod tests {
         coordinator.subscribe(&["t"]);
         assert_eq!(coordinator.retained_topics(11 * DAY), ["t", "u"]);
         assert_eq!(coordinator.retained_topics(17 * DAY), ["t", "u"]);
-        let level_1 = RetentionPolicy { expires_unsubscribed: false, ..POLICY };
-        assert_eq!(coordinator.due(18 * DAY, level_1), []);
         assert_eq!(coordinator.retained_topics(19 * DAY), ["t"]);
     }
 
@@ -227,7 +210,7 @@ mod tests {
         coordinator.subscribe(&["t"]);
         coordinator.commit("u", Duration::ZERO);
         coordinator.retained_topics(Duration::ZERO);
-        let [expire] = <[Command; 1]>::try_from(coordinator.due(7 * DAY, POLICY)).unwrap();
+        let [expire] = <[Command; 1]>::try_from(coordinator.due(7 * DAY, RETENTION)).unwrap();
         coordinator.commit("u", 7 * DAY);
         coordinator.groups.apply(expire).unwrap();
         assert_eq!(coordinator.retained_topics(13 * DAY), ["u"]);
@@ -236,16 +219,16 @@ mod tests {
 
     #[test]
     fn an_empty_group_is_removed_early_only_if_it_has_no_offsets() {
-        for (has_offsets, lifetime) in [(false, VACANT_MAX), (true, POLICY.offsets)] {
+        for (has_offsets, lifetime) in [(false, VACANT_MAX), (true, RETENTION)] {
             let mut coordinator = Coordinator::new();
             if has_offsets {
                 coordinator.commit("t", Duration::ZERO);
             }
             let leave = Command::Leave { group: group("g"), member: member("m"), at_ms: 0 };
             coordinator.groups.apply(leave).unwrap();
-            assert_eq!(coordinator.due(lifetime.saturating_sub(CHECK_INTERVAL_MAX), POLICY), []);
+            assert_eq!(coordinator.due(lifetime.saturating_sub(CHECK_INTERVAL_MAX), RETENTION), []);
             let abandon = Command::Abandon { group: group("g"), idle_since_ms: 0 };
-            assert_eq!(coordinator.due(lifetime, POLICY), [abandon]);
+            assert_eq!(coordinator.due(lifetime, RETENTION), [abandon]);
         }
     }
 }

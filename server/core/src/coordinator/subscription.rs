@@ -27,7 +27,7 @@ pub enum Subscription {
     /// Every existing or future topic whose whole name matches the first pattern but not the
     /// second.
     PatternExcept(TopicPattern, TopicPattern),
-    /// These topics and every topic whose whole name matches (KIP-848). Requires feature level 2.
+    /// These topics and every topic whose whole name matches (KIP-848).
     TopicsAndPattern(BTreeSet<TopicName>, TopicPattern),
 }
 

@@ -9,8 +9,6 @@
 pub(super) use crate::config::COORDINATORS_MAX;
 pub(super) use protocol::PARTITIONS_MAX;
 
-/// The maximum number of partitions in a topic below that level.
-pub(super) const SMALL_TOPIC_PARTITIONS_MAX: u32 = 1000;
 /// The maximum encoded size of the metadata, enough for about 250,000 partitions with three
 /// replicas.
 pub const IMAGE_BYTES_MAX: usize = 12 << 20;
@@ -29,12 +27,9 @@ pub(super) const NUMBER_BYTES_MAX: usize = 9;
 pub(super) const UUID_BYTES_MAX: usize = 16 + NUMBER_BYTES_MAX;
 /// The maximum number of replicas that a group has before a move.
 pub(super) const REPLICAS_MAX: usize = 5;
-/// Below feature level 6, the maximum encoded size per moved replica: its node, incarnation and
-/// entry in the move, plus its share of the group's fields.
-pub(super) const RELOCATED_BYTES_MAX: usize = 8 * NUMBER_BYTES_MAX;
-/// From that level on, the maximum encoded size of the fields of a group's move state.
+/// The maximum encoded size of the fields of a group's move state.
 pub(super) const MOVED_GROUP_BYTES_MAX: usize = 10 * NUMBER_BYTES_MAX;
-/// From that level on, the maximum encoded size of a node in that state: its id, its incarnation
+/// The maximum encoded size of a node in that state: its id, its incarnation
 /// and its entry among the abandoned replicas.
 pub(super) const MOVED_NODE_BYTES_MAX: usize = 3 * NUMBER_BYTES_MAX;
 /// The maximum encoded size of the image's own fields: the cluster id, numbers and collection

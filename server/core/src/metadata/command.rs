@@ -198,16 +198,14 @@ pub enum Command {
         /// The new values, by setting name.
         changes: BTreeMap<String, Option<String>>,
     },
-    /// Deletes a user with its tokens, ACLs and quotas, and records the deletion. Requires feature
-    /// level 2.
+    /// Deletes a user with its tokens, ACLs and quotas, and records the deletion.
     DeleteUser {
         /// The name of the user.
         name: UserName,
         /// The proposer's time, in milliseconds since the Unix epoch.
         at_ms: i64,
     },
-    /// Creates a topic and, in the same step, claims it as the copy of another topic. Requires
-    /// feature level 2.
+    /// Creates a topic and, in the same step, claims it as the copy of another topic.
     CreateCopy {
         /// The name of the topic.
         name: TopicName,
@@ -222,9 +220,9 @@ pub enum Command {
         /// The source of the topic.
         origin: Origin,
     },
-    /// Changes the origins of copies. Requires feature level 2.
+    /// Changes the origins of copies.
     ChangeOrigin(OriginChange),
-    /// Creates or replaces a queue, which the proposer has validated. Requires feature level 3.
+    /// Creates or replaces a queue, which the proposer has validated.
     SetQueue {
         /// The revision of the image that the queue was computed from. Its new ids are the revision
         /// after it.
@@ -232,7 +230,7 @@ pub enum Command {
         /// The complete definition.
         queue: Queue,
     },
-    /// Deletes a queue. Requires feature level 3.
+    /// Deletes a queue.
     DeleteQueue {
         /// The name of the queue.
         name: String,

@@ -1,12 +1,14 @@
 //! The feature level of the cluster, which determines the metadata commands and formats that all
 //! its nodes understand.
 //!
-//! Each build supports the levels up to [`FEATURE_LEVEL`](crate::config::FEATURE_LEVEL). A new
+//! Each build serves the levels from [`FLOOR_LEVEL`] to
+//! [`FEATURE_LEVEL`](crate::config::FEATURE_LEVEL), and reads the data of lower ones. A new
 //! cluster starts at the level of the node that bootstraps it. `ottla cluster finalize` raises the
 //! level once all brokers support a higher one. No data that requires the new level is written
 //! before that, so a rolling upgrade can be rolled back until then. A build that does not support
 //! the cluster's level stops applying metadata and reports the version required.
 
+use protocol::levels::{FLOOR_LEVEL, FLOOR_VERSION};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -23,6 +25,11 @@ impl Software {
     /// Returns the version of this build, with `level` as its highest supported feature level.
     pub fn current(level: u32) -> Self {
         Self { version: env!("CARGO_PKG_VERSION").to_owned(), level }
+    }
+
+    /// Returns the oldest version that can run beside this build.
+    pub fn floor() -> Self {
+        Self { version: FLOOR_VERSION.to_owned(), level: FLOOR_LEVEL }
     }
 
     /// Returns the numeric components of the version, for comparing versions.

@@ -9,8 +9,7 @@
 //!                      Written ◀─────────────────────┘
 //! ```
 //!
-//! A promotion ends every state, and a new claim is possible in every state. All of this requires
-//! feature level 2.
+//! A promotion ends every state, and a new claim is possible in every state.
 
 use super::apply_limits::{NUMBER_BYTES_MAX, ORIGIN_BYTES_MAX};
 use crate::error::{Error, ErrorKind};

@@ -4,8 +4,7 @@
 use super::access::user_bytes;
 use super::apply_limits::{
     FIELDS_BYTES_MAX, IMAGE_BYTES_MAX, MOVED_GROUP_BYTES_MAX, MOVED_NODE_BYTES_MAX,
-    NUMBER_BYTES_MAX, RELOCATED_BYTES_MAX, REPAIRED_BOUND_MAX, REPAIRED_BYTES_MAX, REPLICAS_MAX,
-    UUID_BYTES_MAX,
+    NUMBER_BYTES_MAX, REPAIRED_BOUND_MAX, REPAIRED_BYTES_MAX, REPLICAS_MAX, UUID_BYTES_MAX,
 };
 use super::command::{Command, MoveCause, Refusal};
 use super::image::{Image, empty_topic_bytes, replica_list_bytes, string_bytes};
@@ -13,8 +12,8 @@ use super::level::Software;
 use super::registration::{Listeners, Registration};
 use super::settings::Settings;
 use crate::error::{Error, ErrorKind};
+use crate::history::rules::{BOUNDED_MOVES_LEVEL, RELOCATED_BYTES_MAX};
 use crate::security::{Rule, Token};
-use protocol::levels::BOUNDED_MOVES_LEVEL;
 use raft::NodeId;
 use storage::MemoryPart;
 

@@ -1,5 +1,4 @@
-//! The transactions that a mirror or a restore copies into a partition. All of this requires
-//! feature level 4.
+//! The transactions that a mirror or a restore copies into a partition.
 //!
 //! The source has committed them, and they keep the offsets of their batches and markers. They have
 //! no coordinator and no `Open` command: a transactional batch without a sequence number begins

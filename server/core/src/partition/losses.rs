@@ -1,5 +1,4 @@
-//! The replicated state and the commands that follow from a discard of log entries. All of this
-//! requires feature level 7.
+//! The replicated state and the commands that follow from a discard of log entries.
 //!
 //! One replica may have applied the lost entries, while another replays their
 //! [stand-ins](super::stand_ins). The leader therefore appends its whole state, as an [`Adoption`].

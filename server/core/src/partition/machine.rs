@@ -57,20 +57,19 @@ pub enum Command {
 pub(super) enum Entry {
     /// Advances the compaction goal.
     Compact(Compact),
-    /// Admits a transaction to the partition. Requires feature level 2.
+    /// Admits a transaction to the partition.
     Open(OpenTransaction),
-    /// Changes the progress of queues. Requires feature level 3.
+    /// Changes the progress of queues.
     Queue(QueueCommand),
-    /// Commits the copied transactions that began below an offset, without markers. Requires
-    /// feature level 4.
+    /// Commits the copied transactions that began below an offset, without markers.
     CommitCopied { below: u64 },
-    /// Changes the list of objects in the tier. Requires feature level 5.
+    /// Changes the list of objects in the tier.
     Tier(TierCommand),
-    /// Reserves an idempotency key. Requires feature level 7.
+    /// Reserves an idempotency key.
     ClaimKey(KeyClaim),
-    /// Stands in for lost commands. Requires feature level 7.
+    /// Stands in for lost commands.
     Bridge(Bridge),
-    /// Replaces the state after a discard. Requires feature level 7.
+    /// Replaces the state after a discard.
     Adopt(Adoption),
 }
 

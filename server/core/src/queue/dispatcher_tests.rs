@@ -15,9 +15,7 @@ const LOCK: i64 = 30_000;
 const ALL: &std::ops::Range<u64> = &(0..u64::MAX);
 
 pub(super) fn queue(values: &[(&str, &str)]) -> Dispatcher {
-    let mut queue = Dispatcher::new(Progress::default(), Arc::new(settings(values).unwrap()), 0);
-    queue.is_extended = true;
-    queue.tracks_jobs = true;
+    let queue = Dispatcher::new(Progress::default(), Arc::new(settings(values).unwrap()), 0);
     queue
 }
 
@@ -62,8 +60,6 @@ pub(super) fn fail_over(queue: &mut Dispatcher, stored: &mut Progress, now_ms: i
     replicate(queue, stored);
     assert_eq!(*stored, queue.snapshot());
     *queue = Dispatcher::new(stored.clone(), Arc::clone(&queue.settings), now_ms);
-    queue.is_extended = true;
-    queue.tracks_jobs = true;
 }
 
 /// A log whose records may have delivery times, with the steps that a leader performs on it.

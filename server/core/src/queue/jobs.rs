@@ -1,5 +1,5 @@
 //! What a queue remembers about single scheduled jobs: which were cancelled or hastened, and where
-//! the released ones stand among the records of their key. It requires feature level 6.
+//! the released ones stand among the records of their key.
 //!
 //! Invariants:
 //! - A marked record is never pending in the [schedule](super::schedule).

@@ -1,4 +1,4 @@
-//! `/v1/offsets`: the committed offsets of many groups in one request. Requires feature level 2.
+//! `/v1/offsets`: the committed offsets of many groups in one request.
 
 use super::topic::TimeParams;
 use crate::auth::RequestPrincipal;
@@ -74,7 +74,6 @@ pub(super) async fn import(
     JsonBody(OffsetsImport { offsets, mode }): JsonBody<OffsetsImport>,
 ) -> Result<Json<OffsetsImported>, Error> {
     let image = state.broker.cluster().metadata();
-    image.require_copies()?;
     if offsets.len() > IMPORT_OFFSETS_MAX {
         let message = format!("a request imports at most {IMPORT_OFFSETS_MAX} offsets");
         return Err(Error::new(ErrorKind::InvalidRequest, message));

@@ -1,5 +1,4 @@
-//! The sessions of mirrors and restores: claims on topics, heartbeats, status and promotion. All
-//! require feature level 2.
+//! The sessions of mirrors and restores: claims on topics, heartbeats, status and promotion.
 
 use super::topic::TimeParams;
 use crate::auth::RequestPrincipal;

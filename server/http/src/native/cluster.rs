@@ -109,7 +109,7 @@ pub(super) struct ClusterCertificates {
 
 /// Returns the certificates that the brokers use.
 ///
-/// Queries every broker. One that is down, unsecured or older than version 0.5 is left out.
+/// Queries every broker. One that is down or unsecured is left out.
 #[openapi_macros::operation(
     get, path = "/v1/cluster/certificates", tag = "cluster",
     responses((status = 200, description = "The certificates by broker", body = ClusterCertificates))

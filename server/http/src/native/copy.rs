@@ -27,7 +27,7 @@ pub(super) struct CopyParams {
     /// longer holds the claim.
     session: Option<Uuid>,
     /// Keeps the transactions of batches that were fetched with `markers=true`, and hides each
-    /// until its marker is appended. Needs `session` and feature level 4.
+    /// until its marker is appended. Needs `session`.
     transactions: Option<bool>,
     /// Request timeout in milliseconds, at most 120000. Defaults to 30000.
     #[param(minimum = 0, maximum = 120_000)]
@@ -98,8 +98,6 @@ pub(super) struct CopyEnd {
 }
 
 /// Ends the transactions that a copy has only in part.
-///
-/// Requires feature level 4.
 #[openapi_macros::operation(
     post, path = "/v1/topics/{topic}/partitions/{partition}/copy/end", tag = "copies",
     params(TopicPath, ("partition" = u32, Path, description = "The partition"), TimeParams),

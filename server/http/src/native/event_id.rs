@@ -11,7 +11,7 @@
 //!
 //! Every event repeats all positions, so that any node can resume after it. The packed form
 //! therefore stores the differences between neighbouring partitions, usually in one or two
-//! characters. Below feature level 7, topics have no tags, and only the first three forms are sent.
+//! characters. The first three forms are accepted, but no longer sent.
 
 use crate::records::Tag;
 use axum::http::{HeaderMap, HeaderName};

@@ -90,7 +90,7 @@ pub(super) struct FetchParams {
     #[param(inline)]
     pub(super) isolation: Option<Isolation>,
     /// Also returns the commit markers, by which a copy knows where each transaction ends. Only for
-    /// committed batches, without `wait_ms`. Needs feature level 4.
+    /// committed batches, without `wait_ms`.
     pub(super) markers: Option<bool>,
     /// With NDJSON, keep the response open and stream records as they arrive. `text/event-stream`
     /// always streams.

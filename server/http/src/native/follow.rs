@@ -500,7 +500,7 @@ impl FollowStream {
     fn position(&self) -> EventId {
         let next =
             self.partitions.iter().map(|followed| (followed.fetch.partition.0, followed.next));
-        TopicPosition { tag: self.topic.tag(), next: next.collect() }.into()
+        TopicPosition { tag: Some(self.topic.tag()), next: next.collect() }.into()
     }
 }
 

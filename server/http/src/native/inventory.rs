@@ -10,7 +10,6 @@ use axum::extract::State;
 use axum::response::IntoResponse;
 use futures::{StreamExt, stream};
 use protocol::api::{Inventory, PartitionHistory, TransactionHistory, TransactionState};
-use protocol::levels::COPIED_TRANSACTIONS_LEVEL;
 use serde::{Deserialize, Serialize};
 use server_broker::LoginPolicy;
 use server_core::error::Error;
@@ -36,8 +35,8 @@ pub(super) struct HistoryWithTransactions {
     /// The offsets, the leader epochs and the compaction.
     #[serde(flatten)]
     history: PartitionHistory,
-    /// The transactions. Null below feature level 4.
-    transactions: Option<TransactionHistory>,
+    /// The transactions.
+    transactions: TransactionHistory,
 }
 
 /// Describes all topics in one response.
@@ -76,7 +75,7 @@ pub(super) async fn inventory(
 /// Returns the leader epochs, the compaction and the transactions of a partition.
 ///
 /// Within one topic id, an offset and its leader epoch identify a record. A reader that has stored
-/// both can tell whether the log still has the records that it has read. Requires feature level 2.
+/// both can tell whether the log still has the records that it has read.
 #[openapi_macros::operation(
     get, path = "/v1/topics/{topic}/partitions/{partition}/history", tag = "copies",
     params(
@@ -92,10 +91,6 @@ pub(super) async fn history(
     QueryParams(query): QueryParams<HistoryParams>,
 ) -> Result<Json<HistoryWithTransactions>, Error> {
     let replicas = state.broker.replicas();
-    if !state.broker.cluster().metadata().has_level(COPIED_TRANSACTIONS_LEVEL) {
-        let history = replicas.history(&topic, partition).await?;
-        return Ok(Json(HistoryWithTransactions { history, transactions: None }));
-    }
     let mut found =
         replicas.transaction_history(&topic, partition, query.decided.unwrap_or(false)).await?;
     if !found.open.is_empty() {
@@ -107,8 +102,7 @@ pub(super) async fn history(
             found.transactions.commits_end = found.history.ends.high_watermark;
         }
     }
-    let transactions = Some(found.transactions);
-    Ok(Json(HistoryWithTransactions { history: found.history, transactions }))
+    Ok(Json(HistoryWithTransactions { history: found.history, transactions: found.transactions }))
 }
 
 /// Returns whether any of the transactions is committing, or cannot be described.

@@ -253,7 +253,7 @@ async fn append_records(
         parse_compression(query.compression.as_deref())?,
         idempotence,
     )?;
-    let topic = Incarnation::with_id(state, append.topic_id());
+    let topic = Incarnation { id: append.topic_id() };
     if query.topic_id.is_some_and(|id| id != topic.id) {
         return Err(recreated(append.topic_name()));
     }

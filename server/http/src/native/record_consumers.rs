@@ -85,8 +85,6 @@ pub(super) struct QueueAtRecord {
 }
 
 /// Reports which groups and queues have passed a record.
-///
-/// Requires feature level 7.
 #[openapi_macros::operation(
     get, path = "/v1/topics/{topic}/partitions/{partition}/consumers", tag = "records",
     params(TopicPath, ("partition" = u32, Path, description = "The partition"), ConsumersParams),

@@ -7,7 +7,6 @@ use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
-use protocol::levels::REDIRECT_CLUSTER_LEVEL;
 use protocol::{PartitionId, TopicName};
 use raft::NodeId;
 use server_broker::{Fetch, Freshness};
@@ -65,12 +64,8 @@ fn to_broker(state: &HttpState, parts: &Parts, node: NodeId) -> Option<Response>
     let scheme = if is_tls { "https" } else { "http" };
     let image = state.broker.cluster().metadata();
     // From the client's machine, the address may lead to another cluster, which then refuses.
-    let cluster = if image.has_level(REDIRECT_CLUSTER_LEVEL) {
-        let separator = if parts.uri.query().is_some() { '&' } else { '?' };
-        format!("{separator}cluster_id={}", image.cluster())
-    } else {
-        String::new()
-    };
+    let separator = if parts.uri.query().is_some() { '&' } else { '?' };
+    let cluster = format!("{separator}cluster_id={}", image.cluster());
     let location = HeaderValue::from_str(&format!("{scheme}://{address}{path}{cluster}")).ok()?;
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;

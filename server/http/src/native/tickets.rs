@@ -9,7 +9,6 @@ use crate::tickets::{self, LIFETIME_MAX, PARAMETER, Source, Target};
 use axum::Json;
 use axum::extract::{Extension, State};
 use protocol::TopicName;
-use protocol::levels::TICKETS_LEVEL;
 use serde::{Deserialize, Serialize};
 use server_core::coordinator::GroupName;
 use server_core::error::{Error, ErrorKind};
@@ -62,11 +61,8 @@ pub(super) async fn issue(
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
     authorize(&principal, &target)?;
-    let cluster = state.broker.cluster();
-    if let Err(message) = cluster.metadata().require_level(TICKETS_LEVEL, "a stream ticket") {
-        cluster.check_caught_up()?;
-        return Err(Error::new(ErrorKind::PolicyViolation, message));
-    }
+    // A ticket names its cluster, which a node that is starting may not know.
+    state.broker.cluster().check_caught_up()?;
     let remaining = principal.identity.expires_in(&state.broker.access().table());
     let lifetime = remaining.map_or(requested, |remaining| remaining.min(requested));
     let ticket = tickets::issue(&state, &principal.identity, &connection, &target, lifetime)?;

@@ -18,7 +18,6 @@ pub(crate) struct Tag(u32);
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Incarnation {
     pub(crate) id: Uuid,
-    is_published: bool,
 }
 
 impl Tag {
@@ -40,11 +39,7 @@ impl fmt::Display for Tag {
 
 impl Incarnation {
     pub(crate) fn of(state: &HttpState, topic: &TopicName) -> Result<Self, Error> {
-        Ok(Self::with_id(state, state.broker.cluster().lookup(topic)?.id))
-    }
-
-    pub(crate) fn with_id(state: &HttpState, id: Uuid) -> Self {
-        Self { id, is_published: state.broker.cluster().has_topic_ids() }
+        Ok(Self { id: state.broker.cluster().lookup(topic)?.id })
     }
 
     /// Fails if a request names another id than that of `topic`. The id of a copy's source is no
@@ -54,7 +49,7 @@ impl Incarnation {
         topic: &TopicName,
         expected: Option<Uuid>,
     ) -> Result<(), Error> {
-        expected.map_or(Ok(()), |id| Self::with_id(state, id).confirm(state, topic))
+        expected.map_or(Ok(()), |id| Self { id }.confirm(state, topic))
     }
 
     /// Fails if the topic was replaced meanwhile. A read finds its partition by name, so only a
@@ -72,17 +67,12 @@ impl Incarnation {
         tag.is_none_or(|tag| Tag::of(self.id) == tag)
     }
 
-    /// Returns the id for responses, unless an older node might get it back.
-    pub(crate) fn published_id(self) -> Option<Uuid> {
-        self.is_published.then_some(self.id)
-    }
-
-    pub(crate) fn tag(self) -> Option<Tag> {
-        self.published_id().map(Tag::of)
+    pub(crate) fn tag(self) -> Tag {
+        Tag::of(self.id)
     }
 
     pub(crate) fn add_header(self, headers: &mut HeaderMap) {
-        let value = self.published_id().and_then(|id| HeaderValue::try_from(id.to_string()).ok());
+        let value = HeaderValue::try_from(self.id.to_string()).ok();
         headers.extend(value.map(|value| (TOPIC_ID, value)));
     }
 }

@@ -179,7 +179,7 @@ pub(crate) async fn poll_page(
         for (position, polled) in page.positions.iter_mut().zip(&polled.partitions) {
             // The poll starts again if the topic is gone.
             let topic = Incarnation::of(state, &polled.at.topic).ok();
-            position.topic_id = topic.and_then(Incarnation::published_id);
+            position.topic_id = topic.map(|topic| topic.id);
         }
         Ok((page, next_offsets))
     };

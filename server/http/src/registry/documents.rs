@@ -213,7 +213,7 @@ impl<'a> RegisteredSchema<'a> {
             id: Some(version.schema.id),
             // Without a GUID, Confluent's Java serializers make one up, and their records cannot be
             // decoded.
-            guid: Some(request.guid_of(&version.schema)),
+            guid: Some(version.schema.guid),
             deleted: version.is_deleted.then_some(true),
             ..Self::of_schema(request, catalog, &version.schema)
         }
@@ -282,7 +282,7 @@ pub(super) fn respond_outcome(request: &RegistryRequest, outcome: ChangeOutcome)
         ChangeOutcome::Registered { id, guid, version } => {
             let catalog = request.state.broker.schemas().cached();
             let stored = catalog.schema(SchemaId::Number(id)).filter(|it| it.guid == guid);
-            let guid = stored.map_or(guid, |schema| request.guid_of(schema));
+            let guid = stored.map_or(guid, |schema| schema.guid);
             request.respond(&RegisteredId { id, version, guid })
         }
         ChangeOutcome::VersionDeleted(number) => request.respond(&number),

@@ -9,18 +9,16 @@ use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
-use protocol::levels::COMPUTED_GUIDS_LEVEL;
 use serde::Serialize;
 use server_core::client_limits::{Budget, ResponseBuffer};
 use server_core::error::{Error, ErrorKind};
 use server_core::registry::{
-    Catalog, Change, ChangeOutcome, Deleted, RegistryError, RegistryErrorCode, StoredSchema,
-    VersionSelector, default_context_subject,
+    Catalog, Change, ChangeOutcome, Deleted, RegistryError, RegistryErrorCode, VersionSelector,
+    default_context_subject,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
-use uuid::Uuid;
 
 /// The time after which a request fails with a retriable error.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -74,13 +72,6 @@ impl RegistryRequest {
             content_type,
             budget: state.response_budget(&parts.extensions),
         })
-    }
-
-    /// Returns the GUID to hand out. Nodes below this level do not resolve those that Confluent's
-    /// registry has computed.
-    pub(super) fn guid_of(&self, schema: &StoredSchema) -> Uuid {
-        let image = self.state.broker.cluster().metadata();
-        if image.has_level(COMPUTED_GUIDS_LEVEL) { schema.guid } else { schema.level5_guid() }
     }
 
     /// Returns the subject in a query parameter, without the default context.

@@ -6,7 +6,6 @@ use protocol::kafka::{
     ErrorCode, alter_user_scram_credentials as alter, create_acls, delete_acls, describe_acls,
     describe_user_scram_credentials as describe,
 };
-use protocol::levels::UNSECURED_USERS_LEVEL;
 use server_broker::LoginPolicy;
 use server_core::metadata::UserChange;
 use server_core::security::filter::{LITERAL, PREFIXED, RuleFilter};
@@ -243,10 +242,6 @@ fn check_unsecured_change(client: &Client, user: &UserName) -> Result<(), TopicR
         return Ok(());
     }
     let image = client.broker().cluster().metadata();
-    // Earlier releases create the first administrator only in a cluster without any user.
-    let level =
-        image.require_level(UNSECURED_USERS_LEVEL, "creating users on an unsecured cluster");
-    level.map_err(|error| (ErrorCode::SECURITY_DISABLED, error.message))?;
     if image.access().user(user).is_some_and(|user| user.is_admin) {
         let message = format!("only a node with --secure can change administrator {user}");
         return Err((ErrorCode::SECURITY_DISABLED, message));

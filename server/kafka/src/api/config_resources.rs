@@ -9,7 +9,6 @@ use protocol::TopicName;
 use protocol::api::SettingView;
 use protocol::kafka::describe_configs::{ConfigsResult, ResourceResult, Synonym};
 use protocol::kafka::{ErrorCode, describe_configs, list_config_resources};
-use protocol::levels::QUEUES_LEVEL;
 use server_core::coordinator::limits::SESSION_TIMEOUT_MS;
 use server_core::metadata::settings::Setting;
 use server_core::queue::{QUEUE_SETTINGS, SettingType};
@@ -230,15 +229,13 @@ fn group_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, To
     let cluster = client.broker().cluster();
     cluster.check_caught_up().map_err(|error| admin_error(&error))?;
     let image = cluster.metadata();
-    if image.has_level(QUEUES_LEVEL) {
-        for (view, setting) in queue_settings(&image, name).into_iter().zip(QUEUE_SETTINGS) {
-            let config_type = match setting.kind {
-                SettingType::Number(_) => INTEGER,
-                SettingType::Boolean => BOOLEAN,
-                SettingType::Topic | SettingType::InitialOffset | SettingType::Fixed => STRING,
-            };
-            rows.push(ResourceResult { config_type, ..alterable_setting(view, SOURCE_GROUP) });
-        }
+    for (view, setting) in queue_settings(&image, name).into_iter().zip(QUEUE_SETTINGS) {
+        let config_type = match setting.kind {
+            SettingType::Number(_) => INTEGER,
+            SettingType::Boolean => BOOLEAN,
+            SettingType::Topic | SettingType::InitialOffset | SettingType::Fixed => STRING,
+        };
+        rows.push(ResourceResult { config_type, ..alterable_setting(view, SOURCE_GROUP) });
     }
     Ok(rows)
 }

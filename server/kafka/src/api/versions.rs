@@ -4,7 +4,6 @@ use crate::close_reason::CloseReason;
 use crate::state::Client;
 use bytes::Bytes;
 use protocol::kafka::{ErrorCode, Request, RequestHeader, api_versions, encode, find_api, produce};
-use protocol::levels::QUEUES_LEVEL;
 
 /// The keys of the supported APIs.
 pub(crate) const SUPPORTED_APIS: &[i16] = &[
@@ -54,12 +53,8 @@ pub(crate) fn versions(
     }
     if response.error_code == 0 {
         response.api_keys = SUPPORTED_APIS.iter().filter_map(version_range).collect();
-        if client.broker().transactions().is_enabled() {
-            announce(&mut response, header.version, TRANSACTION_FEATURE, TRANSACTION_FEATURE_LEVEL);
-        }
-        if client.broker().cluster().metadata().has_level(QUEUES_LEVEL) {
-            announce(&mut response, header.version, SHARE_FEATURE, 1);
-        }
+        announce(&mut response, header.version, TRANSACTION_FEATURE, TRANSACTION_FEATURE_LEVEL);
+        announce(&mut response, header.version, SHARE_FEATURE, 1);
     }
     Ok(encode(&response, header.version, header.version >= api_versions::Request::FLEXIBLE))
 }

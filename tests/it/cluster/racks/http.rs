@@ -30,7 +30,7 @@ async fn until_follower_serves(cluster: &Cluster, mut read: impl AsyncFnMut(u32)
 
 #[tokio::test(flavor = "multi_thread")]
 async fn fetches_and_streams_get_committed_records_from_the_follower() {
-    let cluster = start_in_racks(2).await;
+    let cluster = start_in_racks().await;
     let mut producer = TransactionalProducer::start(&cluster, "p").await;
     producer.produce("t", 0, &["aborted"]).await;
     producer.abort().await;
@@ -55,7 +55,7 @@ async fn fetches_and_streams_get_committed_records_from_the_follower() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn group_polls_and_streams_read_from_the_follower() {
-    let cluster = start_in_racks(2).await;
+    let cluster = start_in_racks().await;
     let client = cluster.client(FOLLOWER);
     until_follower_serves(&cluster, async |attempt| {
         let members = format!("/v1/groups/poll-{attempt}/members");
@@ -79,7 +79,7 @@ async fn group_polls_and_streams_read_from_the_follower() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_leader_serves_what_the_follower_cannot() {
-    let mut cluster = start_in_racks(2).await;
+    let mut cluster = start_in_racks().await;
     let client = cluster.client(FOLLOWER);
     for query in ["rack=", "rack=c", "rack=b&read=linearizable", "rack=b&offset=-1"] {
         assert_eq!(values(&client.json(&format!("{RECORDS}?{query}")).await), ["first"], "{query}");
@@ -98,7 +98,7 @@ async fn the_leader_serves_what_the_follower_cannot() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_find_the_replica_in_their_rack() {
-    let cluster = start_in_racks(2).await;
+    let cluster = start_in_racks().await;
     let client = cluster.client(LEADER);
     let path = format!("{RECORDS}?rack=b");
     let redirect = eventually("the leader redirects", async || {

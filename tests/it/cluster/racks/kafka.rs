@@ -40,7 +40,7 @@ async fn fetch_until(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_is_redirected_to_the_follower_in_its_rack() {
-    let cluster = start_in_racks(2).await;
+    let cluster = start_in_racks().await;
     let mut leader = Connection::to_node(&cluster, LEADER).await;
     let mut follower = Connection::to_node(&cluster, FOLLOWER).await;
     let redirect = fetch_until(&mut leader, &rack_fetch("b", 0, LONG_WAIT_MS), 0, 2).await;
@@ -68,7 +68,7 @@ async fn a_consumer_is_redirected_to_the_follower_in_its_rack() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_leader_rejects_an_offset() {
-    let cluster = start_in_racks(2).await;
+    let cluster = start_in_racks().await;
     let mut leader = Connection::to_node(&cluster, LEADER).await;
     let mut follower = Connection::to_node(&cluster, FOLLOWER).await;
     let trim = cluster.client(LEADER).post(
@@ -86,7 +86,7 @@ async fn only_the_leader_rejects_an_offset() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_stops_at_an_open_transaction_and_lists_its_abort() {
-    let cluster = start_in_racks(2).await;
+    let cluster = start_in_racks().await;
     let mut follower = Connection::to_node(&cluster, FOLLOWER).await;
     let mut producer = TransactionalProducer::start(&cluster, "p").await;
     producer.produce("t", 0, &["aborted"]).await;
@@ -105,7 +105,7 @@ async fn a_follower_stops_at_an_open_transaction_and_lists_its_abort() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lagging_follower_sends_the_consumer_back_to_the_leader() {
-    let mut cluster = start_in_racks(2).await;
+    let mut cluster = start_in_racks().await;
     leave_follower_behind(&mut cluster).await;
     let mut leader = Connection::to_node(&cluster, LEADER).await;
     let mut follower = Connection::to_node(&cluster, FOLLOWER).await;
@@ -130,17 +130,4 @@ async fn a_follower_that_is_cut_off_ends_a_waiting_fetch() {
     cluster.pause(leader).await;
     let (_, response) = follower.receive::<Request>(FETCH).await;
     assert_eq!(response.responses[0].partitions[0].error_code, NOT_LEADER);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn leaders_serve_all_reads_until_an_upgrade_is_finalized() {
-    let cluster = start_in_racks(1).await;
-    let mut leader = Connection::to_node(&cluster, LEADER).await;
-    let mut follower = Connection::to_node(&cluster, FOLLOWER).await;
-    fetch_until(&mut follower, &rack_fetch("b", 0, 0), NOT_LEADER, -1).await;
-    fetch_until(&mut leader, &rack_fetch("b", 0, 0), 0, -1).await;
-    let page = cluster.client(FOLLOWER).json("/v1/topics/t/records?rack=b").await;
-    assert_eq!(page["records"][0]["value"], "first");
-    assert_eq!(follower_bytes(&cluster).await, 0);
-    cluster.stop().await;
 }

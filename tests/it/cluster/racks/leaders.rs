@@ -16,7 +16,7 @@ async fn assert_fails(cluster: &Cluster, line: &str, message: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leaders_stay_in_the_preferred_rack_while_it_has_a_replica() {
-    let mut cluster = start_in_racks(2).await;
+    let mut cluster = start_in_racks().await;
     create_topic_on(&cluster, "u", [1, 2, 4]).await;
     for topic in ["t", "u"] {
         run_on_leader(&cluster, &format!("topic alter {topic} --set leader.rack=b")).await;
@@ -29,14 +29,6 @@ async fn leaders_stay_in_the_preferred_rack_while_it_has_a_replica() {
     cluster.stop_node(FOLLOWER).await;
     wait_for_leader(&cluster, "t", 1).await;
     wait_for_leader(&cluster, "u", 4).await;
-    cluster.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_preferred_rack_needs_a_finalized_upgrade() {
-    let cluster = Cluster::start_with(1, |config| config.feature_level = 1).await;
-    run_on_leader(&cluster, "topic create t").await;
-    assert_fails(&cluster, "topic alter t --set leader.rack=b", "ottla cluster finalize").await;
     cluster.stop().await;
 }
 
@@ -54,7 +46,7 @@ async fn a_rack_without_brokers_is_accepted_with_a_warning() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn new_partitions_have_a_leader_in_the_preferred_rack_whatever_their_replication_factor() {
-    let cluster = start_in_racks(2).await;
+    let cluster = start_in_racks().await;
     run_on_leader(&cluster, "topic create single -p 3 --replication-factor 1 --set leader.rack=c")
         .await;
     run_on_leader(&cluster, "topic create triple -p 3 --replication-factor 3 --set leader.rack=c")

@@ -9,7 +9,6 @@ use crate::harness::cli::run_at;
 use crate::harness::embedded::{Cluster, eventually};
 use crate::kafka::Connection;
 use protocol::kafka::create_topics::{CreatableReplicaAssignment, CreatableTopic, Request};
-use serde_json::json;
 use std::process::Output;
 
 /// The indices of the nodes. The last one shares the follower's rack, but has no replica of `t`.
@@ -19,26 +18,14 @@ const NEIGHBOR: usize = 3;
 const RACKS: [&str; 4] = ["a", "b", "c", "b"];
 
 /// Starts a cluster whose topic `t` is on brokers 1, 2 and 3, and has the record `first`.
-async fn start_in_racks(feature_level: u32) -> Cluster {
+async fn start_in_racks() -> Cluster {
     let cluster = Cluster::start_with(4, |config| {
         config.rack = Some(RACKS[usize::try_from(config.node_id).unwrap() - 1].to_owned());
         crate::harness::embedded::stable_leaders(config);
-        config.feature_level = feature_level;
         config.balance_every = std::time::Duration::ZERO;
     })
     .await;
-    if feature_level > 1 {
-        create_topic_on(&cluster, "t", [1, 2, 3]).await;
-    } else {
-        // Level 1 has no replica assignments.
-        let client = cluster.client(LEADER);
-        client.create_topic("t", json!({ "replication_factor": 3 })).await;
-        let moved = json!({ "topic": "t", "partition": 0, "replicas": [1, 2, 3] });
-        let plan = json!({ "version": 1, "partitions": [moved] }).to_string();
-        let response = client.post("/v1/moves", "application/json", plan).send().await.unwrap();
-        assert_eq!(response.status(), 200);
-        wait_for_leader(&cluster, "t", 1).await;
-    }
+    create_topic_on(&cluster, "t", [1, 2, 3]).await;
     append_on_leader(&cluster, "first").await;
     cluster
 }

@@ -8,15 +8,13 @@ use crate::harness::embedded::{Cluster, eventually};
 use crate::kafka::Connection;
 use futures::{StreamExt, stream};
 use server_core::coordinator::Committer;
-use server_core::coordinator::limits::GROUPS_MAX;
+use server_core::coordinator::limits::Capacity;
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn empty_groups_are_evicted_to_admit_new_ones() {
-    // At feature level 5, a coordinator is full with a tenth of the groups.
     let cluster = Cluster::start_with(1, |config| {
         config.coordinators = 1;
-        config.feature_level = 5;
     })
     .await;
     let broker = cluster.broker(0);
@@ -25,7 +23,7 @@ async fn empty_groups_are_evicted_to_admit_new_ones() {
     let join_and_leave = async |number: usize| {
         Member::join(broker, join_request(&format!("g{number}"), topics(&[]))).await.leave().await;
     };
-    stream::iter(0..GROUPS_MAX + 100).for_each_concurrent(50, &join_and_leave).await;
+    stream::iter(0..Capacity::LARGE.groups + 100).for_each_concurrent(50, &join_and_leave).await;
 
     // Classic groups are stored later, by `SyncGroup`. One of these finds the coordinator full
     // again.

@@ -83,17 +83,14 @@ async fn replicas_are_placed_according_to_a_valid_assignment() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_assignment_respects_the_replica_limit_and_the_feature_level() {
-    for (feature_level, reason) in [(1, "ottla cluster finalize"), (2, "replicas-max is 1")] {
-        let cluster = Cluster::start_with(1, |config| {
-            config.feature_level = feature_level;
-            config.replicas_max = 1;
-        })
-        .await;
-        let mut kafka = Connection::to_node(&cluster, 0).await;
-        let created = kafka.create_topic(topic_with_assignment("t", &[(0, &[1]), (1, &[1])])).await;
-        let message = created.error_message.unwrap();
-        assert!(message.contains(reason), "{message}");
-        cluster.stop().await;
-    }
+async fn an_assignment_respects_the_replica_limit() {
+    let cluster = Cluster::start_with(1, |config| {
+        config.replicas_max = 1;
+    })
+    .await;
+    let mut kafka = Connection::to_node(&cluster, 0).await;
+    let created = kafka.create_topic(topic_with_assignment("t", &[(0, &[1]), (1, &[1])])).await;
+    let message = created.error_message.unwrap();
+    assert!(message.contains("replicas-max is 1"), "{message}");
+    cluster.stop().await;
 }

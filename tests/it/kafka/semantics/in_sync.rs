@@ -29,8 +29,9 @@ async fn wait_until_reported(cluster: &Cluster, in_sync: &[i32], offline: &[i32]
     }
 }
 
-async fn assert_lagging_replica_is_out_of_sync(feature_level: u32) {
-    let mut cluster = Cluster::start_with(4, |config| config.feature_level = feature_level).await;
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lagging_replica_is_reported_by_every_node() {
+    let mut cluster = Cluster::start_with(4, |_| {}).await;
     let http = cluster.client(0);
     http.create_topic("t", json!({})).await;
     // Node 4 has no replica.
@@ -54,16 +55,6 @@ async fn assert_lagging_replica_is_out_of_sync(feature_level: u32) {
     cluster.start_node(2).await;
     wait_until_reported(&cluster, &[1, 2], &[]).await;
     cluster.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_lagging_replica_is_reported_by_every_node() {
-    assert_lagging_replica_is_out_of_sync(2).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_lagging_replica_is_reported_during_an_upgrade() {
-    assert_lagging_replica_is_out_of_sync(1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

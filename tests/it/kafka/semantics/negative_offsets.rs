@@ -33,36 +33,33 @@ async fn fetch(kafka: &mut Connection, group: &str) -> (i64, Option<String>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_negative_commit_is_returned_to_kafka_clients_and_is_no_offset_for_any_reader() {
-    for level in [1, server_core::config::FEATURE_LEVEL] {
-        let cluster = Cluster::start_with(1, |config| config.feature_level = level).await;
-        let (broker, http) = (cluster.broker(0), cluster.client(0));
-        create_topic(broker, "t", 1).await;
-        produce(broker, &topic_partition("t", 0), &["a", "b", "c"]).await;
-        let mut kafka = Connection::to_node(&cluster, 0).await;
-        for negative in [-1, -2, -1001, i64::MIN] {
-            let group = format!("g{negative}");
-            commit(&mut kafka, &group, 2).await;
-            commit(&mut kafka, &group, negative).await;
-            assert_eq!(fetch(&mut kafka, &group).await, (negative, Some("note".to_owned())));
-            assert!(committed(broker, &group).await.values().all(Option::is_none));
-            let path = format!("/v1/groups/{group}");
-            assert_eq!(http.json(&path).await["offsets"], json!([]));
+    let cluster = Cluster::start_with(1, |_| {}).await;
+    let (broker, http) = (cluster.broker(0), cluster.client(0));
+    create_topic(broker, "t", 1).await;
+    produce(broker, &topic_partition("t", 0), &["a", "b", "c"]).await;
+    let mut kafka = Connection::to_node(&cluster, 0).await;
+    for negative in [-1, -2, -1001, i64::MIN] {
+        let group = format!("g{negative}");
+        commit(&mut kafka, &group, 2).await;
+        commit(&mut kafka, &group, negative).await;
+        assert_eq!(fetch(&mut kafka, &group).await, (negative, Some("note".to_owned())));
+        assert!(committed(broker, &group).await.values().all(Option::is_none));
+        let path = format!("/v1/groups/{group}");
+        assert_eq!(http.json(&path).await["offsets"], json!([]));
 
-            // A member follows its reset policy, and its automatic commit replaces the number.
-            let member =
-                json!({"member_id": "m", "topics": ["t"], "auto_offset_reset": "earliest"});
-            http.call(&format!("POST {path}/members"), &member).await;
-            let first = eventually("records are delivered", async || {
-                let page = http.json(&format!("{path}/members/m/records?wait_ms=1000")).await;
-                page["records"][0]["offset"].as_u64()
-            });
-            assert_eq!(first.await, 0, "{group}");
-            http.json(&format!("{path}/members/m/records?wait_ms=0")).await;
-            http.call(&format!("DELETE {path}/members/m"), &Value::Null).await;
-            assert_eq!(fetch(&mut kafka, &group).await.0, 3, "{group}");
-        }
-        cluster.stop().await;
+        // A member follows its reset policy, and its automatic commit replaces the number.
+        let member = json!({"member_id": "m", "topics": ["t"], "auto_offset_reset": "earliest"});
+        http.call(&format!("POST {path}/members"), &member).await;
+        let first = eventually("records are delivered", async || {
+            let page = http.json(&format!("{path}/members/m/records?wait_ms=1000")).await;
+            page["records"][0]["offset"].as_u64()
+        });
+        assert_eq!(first.await, 0, "{group}");
+        http.json(&format!("{path}/members/m/records?wait_ms=0")).await;
+        http.call(&format!("DELETE {path}/members/m"), &Value::Null).await;
+        assert_eq!(fetch(&mut kafka, &group).await.0, 3, "{group}");
     }
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

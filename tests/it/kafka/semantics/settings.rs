@@ -10,7 +10,6 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 const TOPIC: i8 = 2;
-const NEVER: &str = "9223372036854775807";
 
 /// Name, requested value, and the stored value if the setting is stored.
 const ACCEPTED: &[(&str, &str, Option<&str>)] = &[
@@ -148,26 +147,5 @@ async fn changes_are_validated_together_with_the_current_settings() {
         );
         assert_eq!(kafka.setting(TOPIC, "t", "cleanup.policy").await.as_deref(), Some(policy));
     }
-    cluster.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn values_that_older_brokers_reject_need_feature_level_2() {
-    let cluster = Cluster::start_with(1, |config| config.feature_level = 1).await;
-    let mut kafka = Connection::to_node(&cluster, 0).await;
-    for setting in
-        [("max.message.bytes", "8388609"), ("cleanup.policy", ""), ("min.compaction.lag.ms", "1")]
-    {
-        let created = kafka.create_topic(creatable_topic("t", &[setting])).await;
-        assert_eq!(created.error_code, ErrorCode::INVALID_CONFIG.0, "{setting:?}");
-        assert!(created.error_message.unwrap().contains("ottla cluster finalize"));
-    }
-    let compatible =
-        [("flush.ms", NEVER), ("max.compaction.lag.ms", NEVER), ("retention.ms", " 5")];
-    assert_eq!(kafka.create_topic(creatable_topic("t", &compatible)).await.error_code, 0);
-    let stored = cluster.broker(0).cluster().lookup(&crate::harness::broker::topic("t")).unwrap();
-    let stored: Vec<_> =
-        stored.settings.iter().map(|(name, value)| format!("{name}={value}")).collect();
-    assert_eq!(stored, ["retention.ms=5"]);
     cluster.stop().await;
 }

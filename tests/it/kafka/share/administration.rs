@@ -1,4 +1,4 @@
-//! The settings, offsets, listing and deletion of share groups, and their feature level.
+//! The settings, offsets, listing and deletion of share groups.
 
 use super::consumer::{GROUP, ShareConsumer};
 use super::start_with_share_consumer;
@@ -87,22 +87,5 @@ async fn only_a_group_without_members_is_reset_or_deleted() {
     let not_found = ErrorCode::GROUP_ID_NOT_FOUND.0;
     assert_eq!(admin.describe().await.error_code, not_found);
     assert_eq!(admin.connection.call(0, &unsubscribe).await.error_code, not_found);
-    cluster.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn feature_level_2_refuses_share_groups() {
-    let cluster = Cluster::start_with(1, |config| config.feature_level = 2).await;
-    create_topic(cluster.broker(0), "t", 1).await;
-    let mut member = ShareConsumer::connect(&cluster, 0, "m").await;
-    assert!(!announces_share_groups(&mut member).await);
-    let refusal = member.heartbeat(0, Some(&["t"])).await;
-    let unsupported = ErrorCode::UNSUPPORTED_VERSION;
-    assert_eq!(refusal.error_code, unsupported.0);
-    assert!(refusal.error_message.unwrap().contains("ottla cluster finalize"));
-    assert_eq!(member.fetch(1, &[]).await.error_code, unsupported.0);
-    assert_eq!(member.acknowledge(&[]).await, unsupported);
-    assert_eq!(member.describe().await.error_code, unsupported.0);
-    assert_eq!(member.set("share.delivery.count.limit", "3").await, unsupported);
     cluster.stop().await;
 }

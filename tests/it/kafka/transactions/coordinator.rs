@@ -257,29 +257,3 @@ fn versions_request() -> api::api_versions::Request {
         client_software_version: "1".to_owned(),
     }
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn feature_level_1_refuses_transactions() {
-    let (cluster, nodes) = start_with_topics(&["t"], |config| config.feature_level = 1).await;
-    let mut connection = Connection::connect(&nodes[0]).await;
-    assert_eq!(connection.call(4, &versions_request()).await.finalized_features, None);
-    let find =
-        api::find_coordinator::Request { key: "id".into(), key_type: 1, ..Default::default() };
-    let refusal = connection.call(2, &find).await;
-    assert_eq!(ErrorCode(refusal.error_code), ErrorCode::UNSUPPORTED_VERSION);
-    assert!(refusal.error_message.unwrap().contains("ottla cluster finalize"));
-    let mut producer = TransactionalProducer::connect(&nodes, "id", V2).await;
-    assert_eq!(producer.init().await, ErrorCode::UNSUPPORTED_VERSION);
-    producer.producer_id = 1;
-    producer.epoch = 0;
-    assert_eq!(producer.produce("t", record("x")).await, Err(ErrorCode::INVALID_REQUEST));
-    assert_eq!(producer.send_offset("g", "", -1, 0).await, ErrorCode::UNSUPPORTED_VERSION);
-    assert_eq!(producer.end(false).await, ErrorCode::UNSUPPORTED_VERSION);
-
-    // Consumers that read committed records, as librdkafka does by default, work at this level.
-    connection.produce(&["plain"]).await;
-    assert_eq!(producer.session.read("t", COMMITTED).await, ["plain"]);
-    assert_eq!(producer.session.list_offset("t", -1, COMMITTED).await, 1);
-    assert_eq!(producer.session.group_offset("g", true).await, (ErrorCode::NONE, -1));
-    cluster.stop().await;
-}

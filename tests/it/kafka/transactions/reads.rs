@@ -111,8 +111,6 @@ async fn assert_reads_from_every_offset(reader: &mut Session, committed: &[i64],
 async fn compaction_removes_aborted_records_and_keeps_abort_markers_and_open_transactions() {
     let (cluster, nodes) = start_with_topics(&[], |config| {
         config.retention_check = Duration::from_millis(100);
-        // At this level no repacking removes the markers.
-        config.feature_level = 3;
     })
     .await;
     let http = cluster.client(0);
@@ -124,7 +122,12 @@ async fn compaction_removes_aborted_records_and_keeps_abort_markers_and_open_tra
     };
     let mut producer = TransactionalProducer::start(&nodes, "id", V1).await;
     producer.write_record("t", keyed(b"k", "superseded")).await;
-    producer.write_record("t", keyed(b"k", "kept")).await;
+    // So much stays live that a repack, which would remove the markers, does not pay.
+    let headers = vec![protocol::batch::RecordHeader {
+        name: "padding".to_owned(),
+        value: Some(vec![7; 32 << 10].into()),
+    }];
+    producer.write_record("t", Record { headers, ..keyed(b"k", "kept") }).await;
     producer.commit().await;
     producer.write_record("t", keyed(b"k", "aborted")).await;
     producer.abort().await;

@@ -205,28 +205,23 @@ async fn retention_removes_packed_records() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn compaction_changes_the_end_of_no_leader_epoch() {
-    // Level 3 only empties batches, and level 4 also removes their entries.
-    for feature_level in [3, 4] {
-        let settings = json!({ "max.compaction.lag.ms": "200" });
-        let (mut cluster, http) =
-            start_with_compacted_topic(1, settings, |it| it.feature_level = feature_level).await;
-        put(&http, "a", json!("a")).await;
-        put(&http, "b", json!("old")).await;
-        let first = partition(&http).await["leader_epoch"].as_i64().unwrap();
-        cluster.stop_node(0).await;
-        cluster.start_node(0).await;
-        cluster.wait_until_ready().await;
-        let http = Worker(cluster.client(0));
-        put(&http, "b", json!("new")).await;
-        wait_for_values(&cluster, &["a", "new"]).await;
-        assert_eq!(end_of_epoch(&cluster, first).await, (first, 2));
-        if feature_level == 4 {
-            churn(&cluster).await;
-            wait_until_small(&http).await;
-            assert_eq!(end_of_epoch(&cluster, first).await, (first, 2));
-        }
-        cluster.stop().await;
-    }
+    let settings = json!({ "max.compaction.lag.ms": "200" });
+    let (mut cluster, http) = start_with_compacted_topic(1, settings, |_| {}).await;
+    put(&http, "a", json!("a")).await;
+    put(&http, "b", json!("old")).await;
+    let first = partition(&http).await["leader_epoch"].as_i64().unwrap();
+    cluster.stop_node(0).await;
+    cluster.start_node(0).await;
+    cluster.wait_until_ready().await;
+    let http = Worker(cluster.client(0));
+    put(&http, "b", json!("new")).await;
+    wait_for_values(&cluster, &["a", "new"]).await;
+    assert_eq!(end_of_epoch(&cluster, first).await, (first, 2));
+    // Compaction has only emptied the batch, and a repack also removes its entry.
+    churn(&cluster).await;
+    wait_until_small(&http).await;
+    assert_eq!(end_of_epoch(&cluster, first).await, (first, 2));
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -106,21 +106,6 @@ async fn a_user_that_exists_only_in_acls_can_be_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn at_feature_level_1_a_deleted_user_keeps_only_its_denials() {
-    let node = Node::start(&["--feature-level", "1"]).await;
-    node.add_user("bob").await;
-    node.run("acl allow bob read --topic *").await;
-    let denial = node.run("acl deny bob read --topic payroll").await;
-    let stderr = String::from_utf8(node.try_run("user delete bob").await.stderr).unwrap();
-    assert!(stderr.contains("ottla security revoke"), "{stderr}");
-    assert_eq!(node.run("acl list").await, json!([denial]));
-    assert_eq!(
-        node.status(&node.with_certificate(&node.issue_certificate("bob")), RECORDS).await,
-        403
-    );
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn removing_an_acl_ends_waiting_reads() {
     let node = Node::start(&[]).await;
     let bob = node.add_user("bob").await;

@@ -196,12 +196,6 @@ impl<'a> Backup<'a> {
         let selection = options.topics.as_ref().map(|pattern| pattern.as_str().to_owned());
         let mut snapshot = Snapshot::new(cluster.cluster_id(), selection);
         snapshot.without_tiered_records = options.without_tiered_records;
-        if options.without_tiered_records && !cluster.has_tier_manifests() {
-            let message =
-                "below feature level 6, records cannot be restored from the tier location";
-            return Err(Error::new(ErrorKind::Conflict, message)
-                .hint("finish the upgrade with `ottla cluster finalize`"));
-        }
         let mut backup = Self { storage, snapshot, topics: BTreeMap::new(), omission_kind: None };
         if options.topics.is_none() {
             backup.snapshot.cluster.read_cluster_wide(cluster.client()).await?;
@@ -234,11 +228,6 @@ impl<'a> Backup<'a> {
         let sees_registry =
             inventory.topics.iter().any(|it| it.name == registry::TOPIC && it.config.is_none());
         backup.report_hidden(&inventory, &committed, reporter);
-        if options.topics.is_none() && inventory.user.is_some() && !cluster.supports_copies() {
-            reporter.warn(
-                "the cluster is below feature level 2, so topics and groups that this user may not describe are omitted without an error",
-            );
-        }
         if let Some(pattern) = &options.topics {
             // Records cannot be decoded without the built-in registry, so every selection includes
             // it.

@@ -17,7 +17,7 @@ use super::verify::check_files;
 use crate::error::Error;
 use crate::report::Reporter;
 use crate::text::{first_names, pluralize};
-use crate::transfer::cut::{describe_old_target, describe_split, describe_unmarked};
+use crate::transfer::cut::{describe_split, describe_unmarked};
 use crate::transfer::log::Log;
 use crate::transfer::schemas::NamedSchemas;
 use crate::transfer::source::SourceTopic;
@@ -138,19 +138,17 @@ impl Scan {
 pub(super) async fn choose(
     sources: &mut [(SourceTopic, Vec<SavedLog<'_>>)],
     until: Option<i64>,
-    can_abort: bool,
     reporter: &dyn Reporter,
 ) -> Result<Ends, Error> {
     let mut ends = Ends::default();
     let mut scans = scan(sources, until, &mut ends.schemas, reporter).await?;
     let mut unbounded = Vec::new();
-    let mut has_transactions = false;
     let mut stored_with_transactions = Vec::new();
     let mut remaining = scans.iter_mut();
     for (topic, logs) in sources.iter_mut() {
         for ((number, log), scan) in (0..).zip(logs.iter_mut()).zip(remaining.by_ref()) {
             let saved = log.saved();
-            let stable_end = end_partition(log, scan, can_abort, &mut ends.lines);
+            let stable_end = end_partition(log, scan, &mut ends.lines);
             if let Some(gaps) = saved.gaps.clone() {
                 let (topic, range) = (topic.name.to_string(), log.ends());
                 if stable_end < saved.offsets_end.unwrap_or(0) {
@@ -180,7 +178,6 @@ pub(super) async fn choose(
                 unbounded.extend((!saved.epochs.is_empty()).then(|| log.name()));
                 continue;
             };
-            has_transactions |= transactions.has_batches;
             let has_compacted_commits =
                 stable_end < transactions.unmarked_below.min(transactions.commits_end);
             let is_cut = scan.limit.is_some() || stable_end < saved.stable_end();
@@ -200,7 +197,6 @@ pub(super) async fn choose(
     }
     let names: Vec<String> = sources.iter().flat_map(|(_, logs)| logs).map(Log::name).collect();
     let mut split = split_partitions(&scans, names);
-    has_transactions |= !stored_with_transactions.is_empty();
     // Partitions upload at different times, and nothing tells what the others have lost.
     if scans.iter().filter(|scan| !scan.began_earlier.is_empty()).count() > 1 {
         stored_with_transactions.retain(|name| !split.contains(name));
@@ -208,8 +204,6 @@ pub(super) async fn choose(
     }
     ends.lines.extend((!split.is_empty()).then(|| format!("! {}", describe_split(&split))));
     ends.lines.extend((!unbounded.is_empty()).then(|| describe_unbounded(&unbounded)));
-    ends.lines
-        .extend((has_transactions && !can_abort).then(|| format!("! {}", describe_old_target())));
     if planted!(OffsetsAheadOfOutput) {
         ends.lacking.clear();
     }
@@ -252,15 +246,10 @@ async fn scan(
 }
 
 /// Ends one partition, and returns the offset below which it has all records.
-fn end_partition(
-    log: &mut SavedLog<'_>,
-    scan: &mut Scan,
-    can_abort: bool,
-    lines: &mut Vec<String>,
-) -> u64 {
+fn end_partition(log: &mut SavedLog<'_>, scan: &mut Scan, lines: &mut Vec<String>) -> u64 {
     let name = log.name();
     let limit = scan.limit.unwrap_or(log.saved().next);
-    let keeps_chain = scan.spans.is_long_chain() && can_abort;
+    let keeps_chain = scan.spans.is_long_chain();
     scan.finish(keeps_chain);
     let mut stable_end = limit;
     match scan.spans.chain_start() {

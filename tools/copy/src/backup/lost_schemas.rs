@@ -66,17 +66,12 @@ async fn remove_known(ids: &mut Vec<SchemaId>, log: &impl Log) -> Result<(), Err
 }
 
 /// Returns the line of the plan that names the `missing` ids.
-pub(super) fn warning(missing: &[SchemaId], target: &RemoteCluster) -> Option<String> {
+pub(super) fn warning(missing: &[SchemaId]) -> Option<String> {
     let ids: Vec<String> = missing.iter().map(ToString::to_string).collect();
-    let urgency = if target.skips_lost_schemas() {
-        ""
-    } else {
-        " before any registration, because brokers before version 0.6 assign them again"
-    };
     (!ids.is_empty()).then(|| {
         format!(
             "! records name {} that the restore cannot find: {}; import the schemas under these \
-             ids{urgency}",
+             ids",
             pluralize(ids.len(), "schema id"),
             first_names(&ids)
         )

@@ -47,10 +47,8 @@ pub(super) async fn export(
         });
     let mut results: Vec<_> =
         exports.in_order(CONCURRENT_REQUESTS_MAX).filter_map(std::future::ready).collect().await;
-    if cluster.supports_queue_progress() {
-        let missing = queues.without_progress().filter(|key| is_selected(&key.topic));
-        results.extend(missing.map(|key| Err(key.unavailable())));
-    }
+    let missing = queues.without_progress().filter(|key| is_selected(&key.topic));
+    results.extend(missing.map(|key| Err(key.unavailable())));
     results
 }
 

@@ -231,18 +231,17 @@ impl<'a> Restore<'a> {
             let location = self.options.tier_location.as_ref().filter(|_| is_in_location);
             sources.push(open_topic(location.unwrap_or(storage), &listing, self.snapshot, name)?);
         }
-        let can_abort = self.session.target().supports_copied_transactions();
         // Producers choose timestamps, so a record from before `--until` can name a schema from
         // after it.
         let keeps_schemas = self.options.until.is_some() && sources.len() > 1;
         let mut uncut: Vec<_> = sources
             .extract_if(.., |(it, _)| keeps_schemas && it.settings().is_registry())
             .collect();
-        let mut ends = ends::choose(&mut sources, self.options.until, can_abort, reporter).await?;
+        let mut ends = ends::choose(&mut sources, self.options.until, reporter).await?;
         let (cluster_state, mut lines) = self.plan_cluster_state().await?;
         if !uncut.is_empty() {
             // No timestamp is this late, so the files are only verified.
-            ends::choose(&mut uncut, Some(i64::MAX), can_abort, reporter).await?;
+            ends::choose(&mut uncut, Some(i64::MAX), reporter).await?;
             lines.push(format!(
                 "= topic {} is restored whole, so that every record has its schema",
                 registry::TOPIC
@@ -258,8 +257,7 @@ impl<'a> Restore<'a> {
             let finding = lost_schemas::find(&ends.schemas, id, &sources, target, &self.inventory);
             missing_schemas = Box::pin(finding).await?;
         }
-        lines.extend(lost_schemas::warning(&missing_schemas, target));
-        lines.extend(self.session.warning());
+        lines.extend(lost_schemas::warning(&missing_schemas));
         let mut plan = Plan {
             cluster_state,
             topics: Vec::new(),

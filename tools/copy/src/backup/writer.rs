@@ -10,7 +10,6 @@ use super::snapshot::{Fingerprint, SavedFile, SavedPartition, SavedTransactions}
 use crate::error::{Error, ErrorKind};
 use crate::report::Reporter;
 use crate::transfer::batch::{self, is_dense, span};
-use crate::transfer::cut::describe_old_source;
 use crate::transfer::lineage::{self, Lineage};
 use crate::transfer::log::{
     History, Log, Page, RemoteLog, TombstoneHorizon, await_stable, read_with_history,
@@ -208,12 +207,6 @@ impl<'a> BackupWriter<'a> {
             *saved = SavedPartition { files, ..state };
         }
         job.saved.lock().is_complete = job.lost.lock().is_empty();
-        let is_unbounded = job.saved.lock().transactions.is_none();
-        let warning = describe_old_source();
-        let mut warnings = self.warnings.lock();
-        if is_unbounded && job.log.cluster().supports_copies() && !warnings.contains(&warning) {
-            warnings.push(warning);
-        }
         Ok(())
     }
 
@@ -272,7 +265,7 @@ impl<'a> BackupWriter<'a> {
             Some(it) => {
                 !it.has_batches || saved.files.last().is_some_and(|it| it.next == saved.next)
             }
-            None => !job.log.cluster().supports_copied_transactions(),
+            None => false,
         };
         if !can_continue {
             saved.files.clear();
@@ -482,9 +475,6 @@ impl Reader<'_> {
 
     /// Records how far the transactions of a page that was read at `from` lack their markers.
     fn note_boundaries(&mut self, from: u64, page: &mut Page, history: &History) {
-        if page.lacks_boundaries {
-            self.state.transactions = None;
-        }
         let Some(transactions) = &mut self.state.transactions else { return };
         page.flatten_if_marker_is_gone(from, &transactions.unfinished, history);
         if page.may_lack_markers(from) {

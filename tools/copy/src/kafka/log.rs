@@ -155,7 +155,6 @@ impl<'a> KafkaLog<'a> {
             next: read.next,
             is_at_head: read.next >= stable,
             unmarked_below,
-            lacks_boundaries: false,
             transferred_bytes,
             tombstones_kept: self.tombstones_kept.filter(|_| read.has_gaps),
             history: Some(history),

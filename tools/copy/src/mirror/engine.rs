@@ -171,7 +171,7 @@ impl<'a> Mirror<'a> {
     /// hidden topics, hidden queues and a target that does not support claims.
     pub(super) async fn initial_poll(&self) -> Result<SourceView, Error> {
         let inventory = self.poll_source().await?;
-        let mut warnings: Vec<String> = self.session.warning().into_iter().collect();
+        let mut warnings: Vec<String> = Vec::new();
         match (self.options.pattern, inventory.hidden_topics) {
             (Some(pattern), _) if inventory.topics.is_empty() => {
                 let message = format!("no topic of the source matches {pattern}");

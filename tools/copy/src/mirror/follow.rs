@@ -21,7 +21,7 @@ use crate::transfer::log::{ClusterLog, Log};
 use crate::transfer::offsets::{self, Offsets};
 use crate::transfer::partition::PartitionCopy;
 use crate::transfer::plan::{TopicPlan, copy_changes, is_promoted};
-use crate::transfer::remote::{RemoteCluster, is_deleted};
+use crate::transfer::remote::is_deleted;
 use client::Backoff;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, stream};
@@ -384,8 +384,7 @@ async fn follow_offsets(mirror: &Mirror<'_>) -> Infallible {
 async fn follow_queues(mirror: &Mirror<'_>) -> Infallible {
     let mut follower = QueueFollower::default();
     let mut start = Instant::now();
-    let may_have_queues = mirror.source.ottla().is_none_or(RemoteCluster::supports_queues);
-    mirror.progress().queues_synced = may_have_queues.then_some(start);
+    mirror.progress().queues_synced = Some(start);
     loop {
         // The first pause lets the tasks of the topics create their copies.
         pace(start, QUEUE_SYNC_INTERVAL).await;

@@ -15,10 +15,10 @@ use crate::held_back;
 use crate::kafka::{KafkaCluster, is_kafka_cluster};
 use crate::report::Reporter;
 use crate::text::{first_names, pluralize};
+use crate::transfer::queue_progress;
 use crate::transfer::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
 use crate::transfer::session::SessionOptions;
 use crate::transfer::source::{TopicPattern, parse_topic_name};
-use crate::transfer::{cut, queue_progress};
 use client::{Client, PartitionId, TopicName};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use protocol::api::{MirrorState, MirrorView};
@@ -315,9 +315,6 @@ async fn warn_about_transactions(
     if topics.is_empty() {
         return;
     }
-    if !target.supports_copied_transactions() {
-        reporter.warn(&cut::describe_old_target());
-    }
     let mut held = held_back::in_topics(target.client(), topics).await;
     held.retain(|partition| partition.is_unfinished_copy);
     if !held.is_empty() {
@@ -449,9 +446,6 @@ async fn await_mirror(
 /// Fails if a transaction is open in the source. The copies would lack it, and all records that
 /// follow its first one.
 async fn check_stable(source: &RemoteCluster, topics: &HighWatermarks) -> Result<(), Error> {
-    if !source.supports_copies() {
-        return Ok(());
-    }
     let partitions = topics
         .iter()
         .flat_map(|(name, ends)| (0..).take(ends.len()).map(move |number| (name, number)));

@@ -86,7 +86,7 @@ async fn plan_from_ottla(
     source.exclude_readers(|topic| target.topics.get(topic).is_some_and(is_promoted));
     let mut progress = source.progress(mirror.source.cluster_id());
     progress.retain(|key, it| copied.get(&key.topic).is_some_and(|(id, _)| *id == it.topic_id));
-    let lacks_progress = mirror.source.ottla().is_some_and(RemoteCluster::supports_queue_progress)
+    let lacks_progress = mirror.source.ottla().is_some()
         && source.without_progress().any(|key| copied.contains_key(&key.topic));
     let source =
         source.on_topics(&copied.iter().map(|(name, (id, _))| (name.clone(), *id)).collect());
@@ -194,9 +194,6 @@ pub(super) async fn queues_on(
     cluster: &RemoteCluster,
     topics: &BTreeSet<&str>,
 ) -> Result<Vec<QueueSummary>, Error> {
-    if !cluster.supports_queues() {
-        return Ok(Vec::new());
-    }
     let mut queues = cluster.retry(|| cluster.client().queues()).await?;
     queues.retain(|queue| queue.topics.iter().any(|topic| topics.contains(topic.as_str())));
     Ok(queues)

@@ -2,7 +2,7 @@
 //! protocol.
 
 use super::throttle::Throttle;
-use crate::error::{Error, ErrorKind};
+use crate::error::Error;
 use crate::kafka::{KafkaCluster, KafkaLog, PendingCommits, is_denied};
 use crate::transfer::cluster_state::{ClusterStateKind, ClusterWideState};
 use crate::transfer::log::{ClusterLog, History, Log, Page, RemoteLog};
@@ -12,7 +12,6 @@ use crate::transfer::schemas;
 use crate::transfer::source::{SourceTopic, TopicPattern, parse_topic_name};
 use client::{PartitionId, TopicName};
 use protocol::api::InventoryTopic;
-use protocol::levels::REGISTRY_LEVEL;
 use serde::Serialize;
 use server_core::registry;
 use server_core::security::NameMapping;
@@ -77,15 +76,9 @@ impl Source {
         Self::new(Cluster::Ottla(Box::new(cluster)))
     }
 
-    /// Reads a Kafka cluster. Fails if `target` cannot yet store all that such a cluster may have.
-    pub fn from_kafka(cluster: KafkaCluster, target: &RemoteCluster) -> Result<Self, Error> {
-        if !target.supports_registry() {
-            let message =
-                format!("a mirror from Kafka needs feature level {REGISTRY_LEVEL} in the target");
-            return Err(Error::new(ErrorKind::Conflict, message)
-                .hint("finish the target's upgrade with `ottla cluster finalize`"));
-        }
-        Ok(Self::new(Cluster::Kafka(Box::new(cluster))))
+    /// Reads a Kafka cluster.
+    pub fn from_kafka(cluster: KafkaCluster) -> Self {
+        Self::new(Cluster::Kafka(Box::new(cluster)))
     }
 
     const fn new(cluster: Cluster) -> Self {

@@ -24,9 +24,6 @@ pub(super) async fn remove_stale(
     copied: &BTreeMap<String, Uuid>,
 ) -> Result<(), Error> {
     let target = mirror.session.target();
-    if !target.supports_queue_progress() || !cluster.supports_queue_progress() {
-        return Ok(());
-    }
     for queue in target.retry(|| target.client().queues()).await? {
         let is_missing =
             |topic: &&String| copied.contains_key(*topic) && !source.reads(&queue.name, topic);

@@ -14,7 +14,6 @@ use crate::text::first_names;
 use futures::{StreamExt, TryStreamExt, stream};
 use planted::planted;
 use protocol::api::HeldPartition;
-use protocol::levels::COPIED_TRANSACTIONS_LEVEL;
 
 /// The end of one partition of a backup or a copy.
 #[derive(Debug, Clone)]
@@ -146,22 +145,5 @@ pub(crate) fn describe_split(partitions: &[String]) -> String {
 pub(crate) fn describe_unmarked(name: &str, unmarked_below: u64) -> String {
     format!(
         "{name} may show part of a transaction, because compaction or a discard has removed the boundaries below offset {unmarked_below}"
-    )
-}
-
-/// Returns the warning for a source that has transactions, but does not report where they end.
-pub(crate) fn describe_old_source() -> String {
-    format!(
-        "the source is below feature level {COPIED_TRANSACTIONS_LEVEL} and does not report where its transactions end, so \
-         a copy may show part of one; finish its upgrade with `ottla cluster finalize`"
-    )
-}
-
-/// Returns the warning for a target that shows each record of a transaction as soon as it is
-/// copied.
-pub(crate) fn describe_old_target() -> String {
-    format!(
-        "the target is below feature level {COPIED_TRANSACTIONS_LEVEL} and cannot hide a transaction until it is copied \
-         completely, so it may show part of one; finish its upgrade with `ottla cluster finalize`"
     )
 }

@@ -37,9 +37,6 @@ pub(crate) struct Page {
     pub(crate) is_at_head: bool,
     /// The offset below which the batches of transactions are plain, and have no markers.
     pub(crate) unmarked_below: u64,
-    /// Whether the page has records of transactions, although its cluster does not report where
-    /// they end.
-    pub(crate) lacks_boundaries: bool,
     /// The size of the records that a cluster has sent for this page.
     pub(crate) transferred_bytes: u64,
     /// Set if compaction has changed the page, and the log does not report whether it has removed
@@ -118,11 +115,6 @@ impl<'a> RemoteLog<'a> {
         numbers.map(|partition| Self::new(remote, topic, topic.id, partition)).collect()
     }
 
-    /// Returns the cluster of the partition.
-    pub(crate) fn cluster(&self) -> &'a RemoteCluster {
-        self.remote
-    }
-
     fn check_topic_id(&self, history: History) -> Result<History, Error> {
         if history.topic_id == self.topic_id {
             return Ok(history);
@@ -139,9 +131,6 @@ impl ClusterLog for RemoteLog<'_> {
     }
 
     async fn history_with_decisions(&self) -> Result<Option<History>, Error> {
-        if !self.remote.supports_copies() {
-            return Ok(None);
-        }
         self.check_topic_id(self.remote.history(&self.topic, self.partition, true).await?).map(Some)
     }
 }
@@ -167,11 +156,12 @@ impl Log for RemoteLog<'_> {
                 if planted!(CutSplitsTransaction) {
                     batches = batch::flatten_below(batches, u64::MAX);
                 }
-                let unmarked_below = if fetched.has_markers { 0 } else { u64::MAX };
+                let mut unmarked_below = 0;
+                if planted!(CopyTakesAborted) {
+                    unmarked_below = u64::MAX;
+                }
                 Ok(Page {
                     transferred_bytes: batch::total_bytes(&batches),
-                    lacks_boundaries: !fetched.has_markers
-                        && batches.iter().any(RecordBatch::is_transactional),
                     batches: batch::flatten_below(batches, unmarked_below),
                     log_start,
                     next: fetched.next.max(log_start).max(from),

@@ -2,7 +2,7 @@
 //! module, and backups use it for reading.
 //!
 //! ```text
-//!   remote         a cluster, with fallbacks for one below feature level 2
+//!   remote         a cluster of Ottla
 //!   log            a partition that can be read: in a cluster, or in a backup
 //!   batch          splits record batches, and inserts tombstones between them
 //!   lineage        compares leader epochs

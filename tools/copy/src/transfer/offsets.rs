@@ -1,17 +1,11 @@
-//! Reads and commits the offsets of many consumer groups. Below feature level 2 this needs separate
-//! requests for each group.
+//! Reads and commits the offsets of many consumer groups.
 
 use super::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
-use super::source::parse_topic_name;
 use crate::error::{Error, ErrorKind};
-use client::{Call, Commit, PartitionId, TopicName, TopicPartition};
+use client::{Call, TopicName};
 use futures::{StreamExt, TryStreamExt, stream};
 use planted::planted;
-use protocol::api::{
-    CommittedOffset, GroupOffset, IMPORT_OFFSETS_MAX, ImportMode, OffsetsImport, RefusedGroup,
-};
-use protocol::path::segment;
-use serde::Deserialize;
+use protocol::api::{GroupOffset, IMPORT_OFFSETS_MAX, ImportMode, OffsetsImport, RefusedGroup};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
@@ -33,9 +27,6 @@ pub(crate) struct Offsets {
 
 /// Reads the offsets of all groups.
 pub(crate) async fn read(remote: &RemoteCluster) -> Result<Offsets, Error> {
-    if !remote.supports_copies() {
-        return Ok(remote.retry(|| read_by_group(remote)).await?);
-    }
     let page = |number| remote.retry(move || remote.client().export_offsets(number));
     let first = page(0).await?;
     let rest = stream::iter(1..first.pages).map(page).buffer_unordered(CONCURRENT_PAGES_MAX);
@@ -48,38 +39,6 @@ pub(crate) async fn read(remote: &RemoteCluster) -> Result<Offsets, Error> {
         );
     }
     Ok(offsets)
-}
-
-async fn read_by_group(remote: &RemoteCluster) -> Result<Offsets, client::Error> {
-    let client = remote.client();
-    // Read the topic ids first. If a topic is recreated in the meantime, its offsets get the old id
-    // and match no topic.
-    let ids: BTreeMap<String, Uuid> =
-        client.topics().await?.into_iter().map(|topic| (topic.name, topic.id)).collect();
-    let groups = stream::iter(client.groups().await?).map(|group| async move {
-        fetch_committed(remote, &group.group).await.map(|rows| (group.group, rows))
-    });
-    let groups: Vec<_> = groups.buffer_unordered(CONCURRENT_REQUESTS_MAX).try_collect().await?;
-    let mut offsets = Offsets::default();
-    for (group, rows) in groups {
-        offsets.rows.extend(rows.into_iter().filter_map(|row| {
-            let key = (group.clone(), *ids.get(&row.topic)?, row.partition);
-            Some((key, (row.offset?, row.metadata)))
-        }));
-    }
-    Ok(offsets)
-}
-
-async fn fetch_committed(
-    remote: &RemoteCluster,
-    group: &str,
-) -> Result<Vec<CommittedOffset>, client::Error> {
-    #[derive(Deserialize)]
-    struct Committed {
-        offsets: Vec<CommittedOffset>,
-    }
-    let call = Call::get(format!("/v1/groups/{}/offsets", segment(group)));
-    remote.client().call(&call).await?.json().map(|Committed { offsets }| offsets)
 }
 
 /// Returns the import mode, which moves committed offsets backwards only if `rewind` is set.
@@ -116,9 +75,6 @@ pub(crate) async fn commit(
             metadata: metadata.clone(),
         });
     let offsets: Vec<GroupOffset> = offsets.collect();
-    if !target.supports_copies() {
-        return commit_by_group(target, &offsets, mode).await;
-    }
     let mut rejected = Vec::new();
     // Send half the maximum per request: with maximum-size metadata, a full request would exceed
     // the size limit of one commit.
@@ -140,48 +96,6 @@ pub(crate) async fn check_readable(
         target.denial(&call).await?.map_or(Ok(()), Err)
     });
     checks.buffered(CONCURRENT_REQUESTS_MAX).try_collect().await
-}
-
-async fn commit_by_group(
-    target: &RemoteCluster,
-    offsets: &[GroupOffset],
-    mode: ImportMode,
-) -> Result<Vec<RefusedGroup>, Error> {
-    if mode == ImportMode::Validate || offsets.is_empty() {
-        return Ok(Vec::new());
-    }
-    let mut names = BTreeMap::new();
-    for topic in target.client().topics().await? {
-        names.insert(topic.id, parse_topic_name(&topic.name)?);
-    }
-    let names = &names;
-    let groups = stream::iter(offsets.chunk_by(|a, b| a.group == b.group)).map(|rows| async move {
-        let Some(GroupOffset { group, .. }) = rows.first() else { return Ok(None) };
-        let existing = fetch_committed(target, group).await?.into_iter();
-        let existing: BTreeMap<_, _> =
-            existing.map(|it| ((it.topic, it.partition), it.offset)).collect();
-        let commit = |row: &GroupOffset| {
-            let topic = names.get(&row.topic_id)?.clone();
-            let current = existing.get(&(topic.to_string(), row.partition)).copied().flatten();
-            let at = TopicPartition { topic, partition: PartitionId(row.partition) };
-            let should_commit = current <= Some(row.offset) || mode == ImportMode::Replace;
-            should_commit.then(|| Commit { at, offset: row.offset, metadata: row.metadata.clone() })
-        };
-        let commits: Vec<Commit> = rows.iter().filter_map(commit).collect();
-        if commits.is_empty() {
-            return Ok(None);
-        }
-        match target.client().commit(group, None, &commits).await {
-            Err(client::Error::Refused { error, .. }) => Ok(Some(RefusedGroup {
-                group: group.clone(),
-                error_code: error.error_code,
-                message: error.message,
-            })),
-            result => result.map(|()| None),
-        }
-    });
-    let rejected: Vec<_> = groups.buffer_unordered(CONCURRENT_REQUESTS_MAX).try_collect().await?;
-    Ok(rejected.into_iter().flatten().collect())
 }
 
 /// Returns whether a group's commit was rejected because the group has members in the target, whose

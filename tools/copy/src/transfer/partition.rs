@@ -18,7 +18,7 @@ use super::lineage::{self, Lineage};
 use super::log::{ClusterLog, Log, Page, RemoteLog, TombstoneHorizon, read_with_history};
 use super::plan::{PartitionPlan, TopicPlan};
 use super::session::Session;
-use super::{compare, cut, schemas};
+use super::{compare, schemas};
 use crate::error::{Error, ErrorKind};
 use planted::planted;
 use protocol::api::{PartitionHistory, TransactionSpans};
@@ -125,17 +125,12 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
 
     async fn end_unfinished(&mut self, commit_below: Option<u64>) -> Result<(), Error> {
         let (topic, partition) = self.copy.topic_partition();
-        if let Some(session) = self.session.id().filter(|_| self.keeps_transactions())
-            && !self.state.unfinished.is_empty()
-        {
+        if !self.state.unfinished.is_empty() {
+            let session = self.session.id();
             self.session.target().end_transactions(topic, partition, session, commit_below).await?;
         }
         self.state.unfinished = TransactionSpans::default();
         Ok(())
-    }
-
-    fn keeps_transactions(&self) -> bool {
-        self.session.id().is_some() && self.session.target().supports_copied_transactions()
     }
 
     /// Returns whether there are records to copy or to trim, given the source's offset range.
@@ -177,7 +172,7 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         page.flatten_if_marker_is_gone(from, &self.state.unfinished, &history);
         let mut outcome = CopyStepOutcome {
             source_end: history.last_stable_offset,
-            caveat: page.lacks_boundaries.then(cut::describe_old_source),
+            caveat: None,
             ..CopyStepOutcome::default()
         };
         let compacted = history.compaction_decided.compacted_below;
@@ -325,7 +320,7 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         }
         let to_failure = |error| batch::corruption_failure(&self.source.name(), &error);
         let readable = range.start.max(page.log_start)..range.end;
-        let mut batches = batch::clip_to_range(page.batches, &readable).map_err(to_failure)?;
+        let batches = batch::clip_to_range(page.batches, &readable).map_err(to_failure)?;
         outcome.records = batches.iter().map(batch::record_count).sum();
         outcome.bytes = batch::total_bytes(&batches);
         let data = batches.iter().filter(|batch| !batch.is_control());
@@ -333,11 +328,6 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         let mut unfinished = self.state.unfinished.clone();
         for batch in &batches {
             unfinished.follow(batch);
-        }
-        let keeps_transactions = self.keeps_transactions();
-        if !keeps_transactions && batches.iter().any(RecordBatch::is_transactional) {
-            outcome.caveat = Some(cut::describe_old_target());
-            batches = batch::flatten_below(batches, u64::MAX);
         }
         // Work on a clone, so that a failed append is retried with the same tombstones.
         let due = self.tombstones.iter().filter(|(offset, _)| *offset < range.end);
@@ -347,13 +337,7 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         if batches.last().is_none_or(|last| span(last).end < range.end) {
             batches.push(batch::hole_before(range.end));
         }
-        let append = self.session.target().append(
-            topic,
-            partition,
-            self.session.id(),
-            &batches,
-            keeps_transactions,
-        );
+        let append = self.session.target().append(topic, partition, self.session.id(), &batches);
         tokio::join!(append, self.source.prefetch(range.end)).0?;
         self.state.end = range.end;
         self.tombstones.retain(|(offset, _)| *offset >= range.end);

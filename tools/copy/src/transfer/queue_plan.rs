@@ -9,7 +9,7 @@
 //! | was not used by workers | yes | unless it is ahead | yes |
 //! | was used by workers | if the source has finished as many records, as in a failback | no | yes |
 //!
-//! Otherwise, and below feature level 4, only its start offset can follow. A reset discards the
+//! Otherwise only its start offset can follow. A reset discards the
 //! state of a partition, so the first row that applies decides:
 //!
 //! | the queue in the target | the partition |
@@ -30,7 +30,6 @@ use client::Client;
 use client::queue::{QueueOffset, QueueSpec};
 use futures::{StreamExt, stream};
 use protocol::api::{ProgressStatus, QueuePartitionView, QueueView};
-use protocol::levels::{QUEUE_EXTENSIONS_LEVEL, QUEUES_LEVEL};
 use server_core::fan_out::FanOut;
 use server_core::queue::{SettingChanges, names};
 use std::collections::{BTreeMap, BTreeSet};
@@ -119,14 +118,6 @@ impl QueuePlanner {
         let queues: Vec<_> = source.iter().filter(|(_, queue)| is_copied(queue)).collect();
         let selected: Vec<String> = queues.iter().map(|(name, _)| String::clone(name)).collect();
         let mut plan = QueuePlan::default();
-        if !queues.is_empty() && !target.supports_queues() {
-            let count = pluralize(queues.len(), "queue");
-            let listed = first_names(&selected);
-            plan.notes.insert(format!(
-                "! skipped {count} ({listed}): the target cluster is below feature level {QUEUES_LEVEL}"
-            ));
-            return Ok(plan);
-        }
         let (existing, statuses) = describe_with_statuses(target, selected).await?;
         let has_new = existing.len() < queues.len();
         let groups =
@@ -143,8 +134,7 @@ impl QueuePlanner {
                 );
                 continue;
             }
-            let statuses = target.supports_queue_progress().then_some(&statuses);
-            if let Err(conflict) = self.plan_queue(name, queue, current, statuses, &mut plan) {
+            if let Err(conflict) = self.plan_queue(name, queue, current, &statuses, &mut plan) {
                 plan.copies.retain(|copy| copy.key.queue != *name);
                 plan.conflicts.push(conflict);
             }
@@ -158,7 +148,7 @@ impl QueuePlanner {
         name: &str,
         source: &SourceQueue,
         current: Option<&QueueView>,
-        statuses: Option<&Statuses>,
+        statuses: &Statuses,
         plan: &mut QueuePlan,
     ) -> Result<(), Error> {
         let mut spec = QueueSpec {
@@ -178,19 +168,16 @@ impl QueuePlanner {
                 let offset = start.unwrap_or(0).min(end);
                 let row = rows.get(&(topic, partition)).copied();
                 let key = ProgressKey { queue: name.to_owned(), topic: topic.clone(), partition };
-                let is_whole = match (start, statuses) {
-                    (Some(start), Some(statuses))
-                        if row.is_some() || is_added || !has_unavailable =>
-                    {
+                let is_whole = match start {
+                    Some(start) if row.is_some() || is_added || !has_unavailable => {
                         self.plan_progress(key.clone(), start, row, statuses.get(&key), plan)
                     }
                     _ => false,
                 };
-                let lacks_level = statuses.is_none() || self.progress.is_empty();
-                if start.is_some() && lacks_level && !self.mode.is_from_kafka() {
+                if start.is_some() && self.progress.is_empty() && !self.mode.is_from_kafka() {
                     plan.notes.insert(format!(
                         "! queue {name} gets only its start offsets, so finished records behind an unfinished one are delivered again; \
-                         its whole progress needs feature level {QUEUE_EXTENSIONS_LEVEL} on both sides"
+                         the source does not have its whole progress"
                     ));
                 }
                 let action = match (start, row) {
@@ -558,13 +545,13 @@ mod tests {
             ..SourceQueue::default()
         };
         let mut plan = QueuePlan::default();
-        planner.plan_queue("q", &source, None, None, &mut plan).unwrap();
+        planner.plan_queue("q", &source, None, &Statuses::new(), &mut plan).unwrap();
         assert_eq!(plan.steps.pop().unwrap().spec.offsets[0].offset, 30);
 
         let mut current = view(0, QueueCounts::default());
         current.partitions = Vec::new();
         current.summary.unavailable_partitions = 1;
-        planner.plan_queue("q", &source, Some(&current), None, &mut plan).unwrap();
+        planner.plan_queue("q", &source, Some(&current), &Statuses::new(), &mut plan).unwrap();
         assert!(plan.steps.is_empty() && plan.is_incomplete);
         assert_eq!(plan.unavailable.len(), 1);
     }

@@ -1,5 +1,5 @@
 //! Copies the whole progress of a queue in a partition: its finished, delayed, scheduled and dead
-//! records, and their delivery counts. Both clusters need feature level 4.
+//! records, and their delivery counts.
 
 use super::remote::RemoteCluster;
 use crate::error::{Error, ErrorKind};
@@ -45,8 +45,8 @@ pub(crate) struct ProgressCopy {
 
 pub(crate) type Statuses = BTreeMap<ProgressKey, ProgressStatus>;
 
-/// Returns the status of a queue in each available partition. It is empty if the cluster cannot
-/// tell, or has no such queue.
+/// Returns the status of a queue in each available partition. It is empty if the cluster has
+/// no such queue.
 pub(crate) async fn statuses(
     remote: &RemoteCluster,
     queue: &str,
@@ -54,9 +54,6 @@ pub(crate) async fn statuses(
     #[derive(Deserialize)]
     struct Response {
         partitions: Vec<ProgressStatus>,
-    }
-    if !remote.supports_queue_progress() {
-        return Ok(Statuses::new());
     }
     let call = Call::get(format!("/v1/queues/{}/progress", segment(queue)));
     let partitions = match remote.retry(|| remote.client().call(&call)).await {

@@ -41,12 +41,8 @@ pub(crate) struct ClusterQueues {
 }
 
 impl ClusterQueues {
-    /// Reads the queues that the user may describe. A cluster below the feature level of queues has
-    /// none.
+    /// Reads the queues that the user may describe.
     pub(crate) async fn read(remote: &RemoteCluster) -> Result<Self, Error> {
-        if !remote.supports_queues() {
-            return Ok(Self::default());
-        }
         let listed = remote.retry(|| remote.client().queues()).await?;
         if listed.is_empty() {
             return Ok(Self::default());
@@ -151,8 +147,7 @@ pub(crate) async fn describe_with_statuses(
     loop {
         let views = describe_all(remote, names.clone()).await?;
         let statuses = all_statuses(remote, views.keys().cloned().collect()).await?;
-        if !remote.supports_queue_progress()
-            || rows(&views).all(|(key, _)| statuses.contains_key(&key))
+        if rows(&views).all(|(key, _)| statuses.contains_key(&key))
             || *deadline.get_or_insert_with(|| Instant::now() + LEADER_WAIT) <= Instant::now()
         {
             return Ok((views, statuses));

@@ -1,36 +1,24 @@
 //! A client for the source or target cluster of a copy.
-//!
-//! A cluster below feature level 2 does not serve partition histories, and may not serve the
-//! inventory. This module derives both from older endpoints, so that a mirror can also migrate a
-//! cluster that runs an earlier release.
 
 use super::batch::{span, total_bytes};
 use crate::error::{Error, ErrorKind};
 use bytes::Bytes;
 use client::{Backoff, Call, Client, OffsetRange, PartitionId, TopicName};
-use futures::{StreamExt, TryStreamExt, stream};
 use planted::planted;
-use protocol::api::{
-    CompactionMark, Inventory, InventoryTopic, PartitionEnds, PartitionHistory, PartitionView,
-    TopicView, TransactionHistory,
-};
+use protocol::api::{CompactionMark, Inventory, PartitionHistory, TransactionHistory};
 use protocol::batch::RecordBatch;
-use protocol::levels::{
-    COPIED_TRANSACTIONS_LEVEL, COPIES_LEVEL, LOST_SCHEMAS_LEVEL, QUEUE_EXTENSIONS_LEVEL,
-    QUEUES_LEVEL, REGISTRY_LEVEL, TIER_MANIFESTS_LEVEL, TIERING_LEVEL,
-};
+use protocol::levels::{FLOOR_LEVEL, FLOOR_VERSION};
 use reqwest::Method;
 use serde::Deserialize;
-use server_core::fan_out::FanOut;
 use std::ops::Deref;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 /// The maximum number of small requests that a command has in flight.
 pub const CONCURRENT_REQUESTS_MAX: usize = 16;
-/// The placeholder compaction state of a compacted partition whose cluster does not report it.
+/// The placeholder compaction state of a compacted partition in a backup that lacks it.
 pub(crate) const UNKNOWN_COMPACTION: CompactionMark =
     CompactionMark { compacted_below: u64::MAX, tombstones_removed_below: u64::MAX };
 
@@ -56,7 +44,7 @@ const BATCH_MEDIA_TYPE: &str = "application/vnd.kafka.recordbatch.v2";
 pub(crate) struct History {
     #[serde(flatten)]
     pub(crate) partition: PartitionHistory,
-    /// `None` below feature level 4.
+    /// `None` for a log of Kafka.
     #[serde(default)]
     pub(crate) transactions: Option<TransactionHistory>,
 }
@@ -76,8 +64,6 @@ pub(super) struct Fetched {
     pub(super) log_start: u64,
     pub(super) next: u64,
     pub(super) last_stable_offset: u64,
-    /// Whether the batches include the commit markers.
-    pub(super) has_markers: bool,
 }
 
 /// A connection to one cluster.
@@ -85,7 +71,6 @@ pub(super) struct Fetched {
 pub struct RemoteCluster {
     client: Client,
     cluster_id: Uuid,
-    feature_level: AtomicU32,
     page_bytes: AtomicU64,
     body_bytes_max: AtomicU64,
     /// How long transient errors are retried.
@@ -97,11 +82,20 @@ impl RemoteCluster {
     /// failure of the bootstrap broker.
     pub async fn connect(client: &Client) -> Result<Self, Error> {
         let cluster = client.cluster().await?;
+        // A node without a cluster id has no level yet either.
+        if cluster.feature_level < FLOOR_LEVEL && !cluster.cluster_id.is_nil() {
+            let message = format!(
+                "cluster {} is at feature level {}, and this version needs level {FLOOR_LEVEL}",
+                cluster.cluster_id, cluster.feature_level
+            );
+            return Err(Error::new(ErrorKind::Conflict, message).hint(format!(
+                "use the `ottla` of that cluster, or upgrade it to {FLOOR_VERSION} and run `ottla cluster finalize`"
+            )));
+        }
         client.add_brokers(cluster.brokers.into_iter().map(|broker| broker.http));
         Ok(Self {
             client: client.with_probe_timeout(PROBE_TIMEOUT),
             cluster_id: cluster.cluster_id,
-            feature_level: cluster.feature_level.into(),
             page_bytes: (4 * PAGE_BYTES_RANGE.0).into(),
             body_bytes_max: u64::MAX.into(),
             retry_timeout: client.timeout(),
@@ -113,7 +107,7 @@ impl RemoteCluster {
         Self { retry_timeout: Duration::ZERO, ..self }
     }
 
-    /// Returns the client for requests that need no fallback.
+    /// Returns the client of the cluster.
     pub fn client(&self) -> &Client {
         &self.client
     }
@@ -123,54 +117,14 @@ impl RemoteCluster {
         self.cluster_id
     }
 
-    /// Returns whether the cluster is at feature level 2 or higher, which adds topic origins,
-    /// partition histories and bulk offset requests.
-    pub(crate) fn supports_copies(&self) -> bool {
-        self.feature_level.load(Ordering::Relaxed) >= COPIES_LEVEL
-    }
-
-    /// Returns whether the cluster's feature level includes queues.
-    pub(crate) fn supports_queues(&self) -> bool {
-        self.feature_level.load(Ordering::Relaxed) >= QUEUES_LEVEL
-    }
-
-    /// Returns whether the cluster exports and imports the whole progress of a queue.
-    pub(crate) fn supports_queue_progress(&self) -> bool {
-        self.feature_level.load(Ordering::Relaxed) >= QUEUE_EXTENSIONS_LEVEL
-    }
-
-    /// Returns whether the cluster reports where transactions end, and hides copied ones until they
-    /// are complete.
-    pub(crate) fn supports_copied_transactions(&self) -> bool {
-        self.feature_level.load(Ordering::Relaxed) >= COPIED_TRANSACTIONS_LEVEL
-    }
-
-    /// Returns whether the cluster's feature level includes the built-in schema registry.
-    pub(crate) fn supports_registry(&self) -> bool {
-        self.feature_level.load(Ordering::Relaxed) >= REGISTRY_LEVEL
-    }
-
-    /// Returns whether all brokers are known to skip the ids of lost schemas after a restore.
-    pub(crate) fn skips_lost_schemas(&self) -> bool {
-        self.feature_level.load(Ordering::Relaxed) >= LOST_SCHEMAS_LEVEL
-    }
-
-    /// Returns whether the cluster has the feature level and the location to tier a topic.
+    /// Returns whether the cluster has a location to tier a topic.
     pub(super) async fn can_tier(&self, topic: &TopicName) -> Result<bool, Error> {
         #[derive(Deserialize)]
         struct Tiering {
             has_location: bool,
         }
-        if self.feature_level.load(Ordering::Relaxed) < TIERING_LEVEL {
-            return Ok(false);
-        }
         let call = Call::get(format!("/v1/tiering?topic={topic}"));
         Ok(self.retry(|| self.client.call(&call)).await?.json::<Tiering>()?.has_location)
-    }
-
-    /// Returns whether the tier location describes its records.
-    pub(crate) fn has_tier_manifests(&self) -> bool {
-        self.feature_level.load(Ordering::Relaxed) >= TIER_MANIFESTS_LEVEL
     }
 
     /// Retries an idempotent request after transient errors, until the retry timeout expires.
@@ -203,17 +157,9 @@ impl RemoteCluster {
     /// Describes all topics that the user may describe.
     pub(crate) async fn inventory(&self) -> Result<Inventory, Error> {
         let call = Call::get("/v1/inventory");
-        let inventory = match self.retry(|| self.client.call(&call)).await {
-            Err(client::Error::Refused { status: 403..=405, .. }) if !self.supports_copies() => {
-                self.retry(|| self.inventory_by_topic()).await?
-            }
-            response => {
-                let response = response?;
-                let limit = response.header_u64("body-bytes-max").unwrap_or(u64::MAX);
-                self.body_bytes_max.store(limit, Ordering::Relaxed);
-                response.json()?
-            }
-        };
+        let response = self.retry(|| self.client.call(&call)).await?;
+        self.body_bytes_max.store(response.header_u64("body-bytes-max")?, Ordering::Relaxed);
+        let inventory: Inventory = response.json()?;
         if inventory.cluster_id != self.cluster_id {
             let actual = inventory.cluster_id;
             let expected = self.cluster_id;
@@ -221,45 +167,16 @@ impl RemoteCluster {
                 format!("the cluster id at this address changed from {expected} to {actual}");
             return Err(Error::new(ErrorKind::Conflict, message));
         }
-        self.feature_level.store(inventory.feature_level, Ordering::Relaxed);
         Ok(inventory)
     }
 
-    /// Returns the request limit of the node that sent the last inventory. It is `u64::MAX` for a
-    /// node before version 0.6, which reports its limit only by rejecting a request.
+    /// Returns the request limit of the node that sent the last inventory.
     pub(crate) fn body_bytes_max(&self) -> u64 {
         self.body_bytes_max.load(Ordering::Relaxed)
     }
 
-    async fn inventory_by_topic(&self) -> Result<Inventory, client::Error> {
-        let cluster = self.client.cluster().await?;
-        let described = stream::iter(self.client.topics().await?).map(|summary| async move {
-            let name =
-                TopicName::new(&summary.name).map_err(|it| client::Error::Invalid(it.message))?;
-            match self.client.describe(&name).await {
-                Err(client::Error::Refused { status: 404, .. }) => Ok(None),
-                view => view.map(|view| Some(inventory_topic(view))),
-            }
-        });
-        let topics: Vec<_> = described.in_order(CONCURRENT_REQUESTS_MAX).try_collect().await?;
-        // Assume that the cluster is secured if the client has credentials. With a client
-        // certificate, the user name is unknown and left empty.
-        let security = self.client.security();
-        let user_name = security.user.as_ref().map(|(name, _)| name.clone());
-        Ok(Inventory {
-            cluster_id: cluster.cluster_id,
-            feature_level: cluster.feature_level,
-            brokers: u32::try_from(cluster.brokers.len()).unwrap_or(u32::MAX),
-            user: user_name.or(security.certificate.as_ref().map(|_| String::new())),
-            denied: Vec::new(),
-            hidden_topics: None,
-            hidden_queues: None,
-            topics: topics.into_iter().flatten().collect(),
-        })
-    }
-
-    /// Returns the history of a partition. Below feature level 2 it has no epochs and no
-    /// transactions. With `with_decisions`, commits count even if their marker is not written yet.
+    /// Returns the history of a partition. With `with_decisions`, commits count even if their
+    /// marker is not written yet.
     pub(crate) async fn history(
         &self,
         topic: &TopicName,
@@ -267,30 +184,9 @@ impl RemoteCluster {
         with_decisions: bool,
     ) -> Result<History, client::Error> {
         let client = self.client.with_timeout(self.client.timeout().min(LEADER_TIMEOUT));
-        if self.supports_copies() {
-            let query = if with_decisions { "?decided=true" } else { "" };
-            let call =
-                Call::get(format!("/v1/topics/{topic}/partitions/{partition}/history{query}"));
-            return self.retry(|| client.call(&call)).await?.json();
-        }
-        let view = self.retry(|| client.describe(topic)).await?;
-        let OffsetRange { log_start, high_watermark } =
-            self.retry(|| client.offset_range(topic, partition)).await?;
-        let partition_view = view.partitions.iter().find(|view| view.partition == partition.0);
-        let leader_epoch = partition_view.and_then(|view| view.leader_epoch).unwrap_or(0);
-        let mut settings = view.config.iter();
-        let is_compacted =
-            settings.any(|it| it.name == "cleanup.policy" && it.value.contains("compact"));
-        let compaction = if is_compacted { UNKNOWN_COMPACTION } else { CompactionMark::default() };
-        let partition = PartitionHistory {
-            topic_id: view.id,
-            ends: PartitionEnds { log_start_offset: log_start, high_watermark, leader_epoch },
-            last_stable_offset: high_watermark,
-            epochs: Vec::new(),
-            compaction_decided: compaction,
-            compaction_applied: compaction,
-        };
-        Ok(History { partition, transactions: None })
+        let query = if with_decisions { "?decided=true" } else { "" };
+        let call = Call::get(format!("/v1/topics/{topic}/partitions/{partition}/history{query}"));
+        self.retry(|| client.call(&call)).await?.json()
     }
 
     /// Fetches up to `bytes_max` bytes of committed records from an offset. `batch_bytes_max` is
@@ -305,10 +201,8 @@ impl RemoteCluster {
     ) -> Result<Fetched, client::Error> {
         self.retry(|| async {
             let bytes_max = bytes_max.min(self.page_bytes.load(Ordering::Relaxed));
-            let mut has_markers = self.supports_copied_transactions();
-            let mut view = if has_markers { "&markers=true" } else { "" };
-            if planted!(CopyTakesAborted) && self.supports_copies() {
-                has_markers = false;
+            let mut view = "&markers=true";
+            if planted!(CopyTakesAborted) {
                 view = "&isolation=uncommitted";
             }
             let call = Call::get(format!(
@@ -324,31 +218,23 @@ impl RemoteCluster {
                 batches: response.body().clone(),
                 log_start: response.header_u64("log-start-offset")?,
                 next: response.header_u64("next-offset")?,
-                // A broker that omits the header has no transactions.
-                last_stable_offset: response
-                    .header_u64("last-stable-offset")
-                    .or_else(|_omitted| response.header_u64("high-watermark"))?,
-                has_markers,
+                last_stable_offset: response.header_u64("last-stable-offset")?,
             })
         })
         .await
     }
 
-    /// Appends batches at their offsets, and checks that the partition then ends with them. Without
-    /// `keeps_transactions`, they must be plain batches.
+    /// Appends batches at their offsets, and checks that the partition then ends with them.
     pub(crate) async fn append(
         &self,
         topic: &TopicName,
         partition: PartitionId,
-        session: Option<Uuid>,
+        session: Uuid,
         mut batches: &[RecordBatch],
-        keeps_transactions: bool,
     ) -> Result<(), Error> {
         let timeout_ms = LEADER_TIMEOUT.as_millis();
-        let mode = if keeps_transactions { "&transactions=true" } else { "" };
-        let query = session.map(|it| format!("?session={it}&timeout_ms={timeout_ms}{mode}"));
-        let target =
-            format!("/v1/topics/{topic}/partitions/{partition}/copy{}", query.unwrap_or_default());
+        let query = format!("session={session}&timeout_ms={timeout_ms}&transactions=true");
+        let target = format!("/v1/topics/{topic}/partitions/{partition}/copy?{query}");
         while !batches.is_empty() {
             let page;
             (page, batches) = batches.split_at(self.page_length(batches));
@@ -423,25 +309,4 @@ pub(crate) fn is_deleted(failure: &Error) -> bool {
     let codes = [protocol::ErrorKind::UnknownTopic, protocol::ErrorKind::UnknownPartition]
         .map(|kind| kind.row().code);
     failure.error_code.is_some_and(|code| codes.contains(&code))
-}
-
-fn inventory_topic(view: TopicView) -> InventoryTopic {
-    let ends = |view: &PartitionView| {
-        Some(PartitionEnds {
-            log_start_offset: view.log_start_offset?,
-            high_watermark: view.high_watermark?,
-            leader_epoch: view.leader_epoch?,
-        })
-    };
-    let is_visible = !view.config.is_empty();
-    let overridden = view.config.into_iter().filter(|setting| !setting.is_default);
-    InventoryTopic {
-        name: view.name,
-        id: view.id,
-        replication_factor: view.replication_factor,
-        config: is_visible
-            .then(|| overridden.map(|setting| (setting.name, setting.value)).collect()),
-        origin: None,
-        partitions: view.partitions.iter().map(ends).collect(),
-    }
 }

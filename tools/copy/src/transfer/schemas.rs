@@ -57,9 +57,6 @@ pub(crate) fn is_registry(topic: &InventoryTopic) -> bool {
 /// Returns the current state of `_schemas`, or `None` if the cluster has no such topic for this
 /// user.
 pub(crate) async fn history(cluster: &RemoteCluster) -> Result<Option<PartitionHistory>, Error> {
-    if !cluster.supports_registry() {
-        return Ok(None);
-    }
     let denied = Some(protocol::ErrorKind::NotAllowed.row().code);
     match cluster.history(&topic_name(), PartitionId(0), false).await.map_err(Error::from) {
         Ok(history) => Ok(Some(history.partition)),

@@ -2,10 +2,10 @@
 //! claims with heartbeats.
 
 use super::log::{Log, RemoteLog};
-use super::plan::{TopicPlan, built_in, copy_changes};
+use super::plan::TopicPlan;
 use super::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
 use crate::error::{Error, ErrorKind};
-use client::{Call, NewTopic, TopicName};
+use client::{Call, TopicName};
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::api::{
     Claim, ClaimTarget, CopyHeartbeat, CopyKind, EpochStart, EpochsUpdate, MirrorReport,
@@ -44,8 +44,7 @@ impl Default for SessionOptions {
 #[derive(Debug)]
 pub(crate) struct Session<'a> {
     target: &'a RemoteCluster,
-    /// `None` below feature level 2, where topics cannot be claimed.
-    id: Option<Uuid>,
+    id: Uuid,
     kind: CopyKind,
     options: &'a SessionOptions,
 }
@@ -57,7 +56,7 @@ impl<'a> Session<'a> {
         kind: CopyKind,
         options: &'a SessionOptions,
     ) -> Self {
-        Self { target, id: target.supports_copies().then(Uuid::new_v4), kind, options }
+        Self { target, id: Uuid::new_v4(), kind, options }
     }
 
     /// Returns the cluster that the session writes to.
@@ -66,15 +65,8 @@ impl<'a> Session<'a> {
     }
 
     /// Returns the session id to send with each append.
-    pub(super) fn id(&self) -> Option<Uuid> {
+    pub(super) fn id(&self) -> Uuid {
         self.id
-    }
-
-    /// Returns a warning for the plan if the target does not support claims.
-    pub(crate) fn warning(&self) -> Option<String> {
-        let line = "! the target is below feature level 2, so it neither records the source of a \
-                    topic nor rejects other writers";
-        self.id.is_none().then(|| line.to_owned())
     }
 
     /// Runs `work` while sending heartbeats, until it ends or `stop` resolves. Then releases the
@@ -96,20 +88,17 @@ impl<'a> Session<'a> {
             error = stop => Err(error),
             never = heartbeats => never,
         };
-        if let Some(id) = self.id {
-            let release = async {
-                self.heartbeat(report()).await;
-                self.target.client().end_session(id).await
-            };
-            drop(timeout(RELEASE_TIMEOUT, release).await);
-        }
+        let release = async {
+            self.heartbeat(report()).await;
+            self.target.client().end_session(self.id).await
+        };
+        drop(timeout(RELEASE_TIMEOUT, release).await);
         result
     }
 
     /// Sends one heartbeat. A failure needs no handling, because an append fails if the claim was
     /// lost.
     async fn heartbeat(&self, report: Option<MirrorReport>) {
-        let Some(id) = self.id else { return };
         // Use short timeouts, so that one unresponsive broker cannot make the session expire.
         let request_timeout = self.options.timeout / 2;
         let client = self
@@ -117,22 +106,15 @@ impl<'a> Session<'a> {
             .client()
             .with_timeout(request_timeout)
             .with_probe_timeout(request_timeout / 3);
-        drop(client.renew_session(id, &CopyHeartbeat { report }).await);
+        drop(client.renew_session(self.id, &CopyHeartbeat { report }).await);
     }
 
     /// Asks the target to validate a plan without applying it.
     pub(crate) async fn validate(&self, plan: &TopicPlan) -> Result<(), Error> {
         let client = self.target.client();
         let name = &plan.source.name;
-        if let Some(id) = self.id {
-            let claim = Claim { validate_only: true, ..self.claim(id, plan) };
-            self.target.retry(|| client.claim(name, &claim)).await?;
-        } else if plan.existing.is_none() {
-            let mut topic = serde_json::json!(new_topic(plan));
-            topic.as_object_mut().map(|it| it.insert("validate_only".to_owned(), true.into()));
-            let call = Call::new(Method::PUT, format!("/v1/topics/{name}")).json(&topic);
-            client.call(&call.repeatable()).await?;
-        }
+        let claim = Claim { validate_only: true, ..self.claim(plan) };
+        self.target.retry(|| client.claim(name, &claim)).await?;
         Ok(())
     }
 
@@ -158,38 +140,13 @@ impl<'a> Session<'a> {
     pub(crate) async fn apply(&self, plan: &TopicPlan) -> Result<Uuid, Error> {
         let client = self.target.client();
         let name = &plan.source.name;
-        let mut settings = plan.settings.clone();
-        let id = match (self.id, plan.existing) {
-            (Some(session), _) => {
-                let claim = self.claim(session, plan);
-                self.target.retry(|| client.claim(name, &claim)).await?.id
-            }
-            (None, Some((id, _))) => id,
-            (None, None) => {
-                let id = client.create(name, &new_topic(plan)).await?.1.id;
-                // The target may have applied its `new-topic-settings`, which the copy must not
-                // keep.
-                let overridden =
-                    client.describe(name).await?.config.into_iter().filter(|it| !it.is_default);
-                let current = overridden.map(|setting| (setting.name, setting.value)).collect();
-                settings = copy_changes(&current, &plan.shape.config);
-                id
-            }
-        };
+        let claim = self.claim(plan);
+        let id = self.target.retry(|| client.claim(name, &claim)).await?.id;
         if let Some((_, current_count)) = plan.existing {
             self.check_unchanged(plan, id, current_count).await?;
         }
-        // Without a claim, a reset would select the target's default.
-        if self.id.is_none() && settings.values().any(Option::is_none) {
-            for setting in self.target.retry(|| client.describe(name)).await?.config {
-                let unset = built_in(&setting.name).filter(|value| *value != setting.default);
-                if let Some((value, unset)) = settings.get_mut(&setting.name).zip(unset) {
-                    value.get_or_insert_with(|| unset.to_owned());
-                }
-            }
-        }
-        if !settings.is_empty() {
-            self.target.retry(|| client.alter(name, &settings)).await?;
+        if !plan.settings.is_empty() {
+            self.target.retry(|| client.alter(name, &plan.settings)).await?;
         }
         if plan.existing.is_some_and(|(_, current_count)| current_count < plan.shape.partitions) {
             client.grow(name, plan.shape.partitions).await?;
@@ -227,17 +184,17 @@ impl<'a> Session<'a> {
         partition: u32,
         epochs: Vec<EpochStart>,
     ) -> Result<(), Error> {
-        let Some(session) = self.id else { return Ok(()) };
-        let update = EpochsUpdate { session, epochs: BTreeMap::from([(partition, epochs)]) };
+        let update =
+            EpochsUpdate { session: self.id, epochs: BTreeMap::from([(partition, epochs)]) };
         Ok(self.target.retry(|| self.target.client().record_epochs(topic, &update)).await?)
     }
 
-    fn claim(&self, session: Uuid, plan: &TopicPlan) -> Claim {
+    fn claim(&self, plan: &TopicPlan) -> Claim {
         let may_be_promoted =
             self.kind == CopyKind::Restore || self.options.adopt.contains(&plan.source.name);
         let epochs = (0..).zip(&plan.partitions).filter(|(_, it)| !it.epochs.is_empty());
         Claim {
-            session,
+            session: self.id,
             session_timeout_ms: self.options.timeout.as_millis().try_into().unwrap_or(0),
             kind: self.kind,
             source_cluster_id: plan.source.cluster_id,
@@ -251,13 +208,5 @@ impl<'a> Session<'a> {
             requires: plan.required_operations(),
             validate_only: false,
         }
-    }
-}
-
-fn new_topic(plan: &TopicPlan) -> NewTopic {
-    NewTopic {
-        partitions: Some(plan.shape.partitions),
-        replication_factor: Some(plan.shape.replication_factor),
-        config: plan.shape.config.clone(),
     }
 }

@@ -11,7 +11,6 @@ use jepsen::client::{Client, Session, TransactionClient, TransactionRecord};
 use jepsen::history::Key;
 use jepsen::history::transaction::{INPUTS, RecordId};
 use protocol::batch::Decision;
-use protocol::levels::{PACKS_LEVEL, RELAY_LEVEL};
 use protocol::{PartitionId, TopicName};
 use raft::NodeId;
 use rand::RngExt;
@@ -261,10 +260,6 @@ impl Cluster {
     /// Commits two transactions while the coordinator and a partition can reach each other only
     /// through a third node.
     async fn commit_across_cut(&self, scene: &mut Scene) {
-        let (_, broker) = self.brokers().next().unwrap();
-        if !broker.cluster().metadata().has_level(RELAY_LEVEL) {
-            return;
-        }
         let link = [(scene.coordinator, scene.remote), (scene.remote, scene.coordinator)];
         for (from, to) in link {
             self.wires.cut(from, to, true);
@@ -286,9 +281,6 @@ impl Cluster {
     /// Aborts a transaction between two commits, in a topic that is repacked for a queue.
     async fn repack_abort(&self, scene: &mut Scene, topic: &TopicName) {
         let (_, broker) = self.brokers().next().unwrap();
-        if !broker.cluster().metadata().has_level(PACKS_LEVEL) {
-            return;
-        }
         let admin = self.kafka_client(topic.as_str());
         // Each batch gets its own segment, so a repack frees more than it writes.
         for (name, value) in [

@@ -8,7 +8,6 @@ mod disk_probe;
 mod impairment;
 
 use super::Cluster;
-use super::calls::Probe;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use disk_probe::DiskProbe;
 use futures::future::join;
@@ -17,7 +16,6 @@ use impairment::{
 };
 use parking_lot::Mutex;
 use protocol::api::{HealthProblemKind, HealthReport};
-use protocol::levels::{CONDITIONS_LEVEL, PROBE_LEVEL};
 use raft::{NodeId, Unfit};
 use serde::{Deserialize, Serialize};
 use server_core::fan_out::join_all;
@@ -34,7 +32,7 @@ const REFRESH_TIMEOUT: Duration = Duration::from_millis(200);
 /// The time a broker has to confirm a flush.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Requests a broker's [`Condition`]. Needs [`CONDITIONS_LEVEL`] of that broker.
+/// Requests a broker's [`Condition`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetCondition {
     /// Whether the broker flushes to its disk first.
@@ -221,17 +219,10 @@ impl Cluster {
         self.router.node().set_unfit(unfit.collect());
     }
 
-    /// Updates the condition of a peer. An older version reports only whether it is stopping.
+    /// Updates the condition of a peer.
     pub(super) async fn poll_condition(&self, broker: NodeId, deadline: Instant) {
         let sent_at = Instant::now();
-        let condition = if self.broker_supports(broker, CONDITIONS_LEVEL) {
-            self.query_broker(broker, GetCondition { flushes: false }, deadline).await
-        } else if self.broker_supports(broker, PROBE_LEVEL) {
-            let response = self.query_broker(broker, Probe { peers: Vec::new() }, deadline).await;
-            response.map(|it| Condition { is_stopping: it.is_stopping, ..Condition::default() })
-        } else {
-            None
-        };
+        let condition = self.query_broker(broker, GetCondition { flushes: false }, deadline).await;
         if let Some(condition) = condition {
             self.record_condition(broker, sent_at, condition);
         }
@@ -247,7 +238,7 @@ impl Cluster {
     }
 
     /// Returns those of `brokers` that are impaired or do not complete a flush now, each with the
-    /// end of a sentence about it. An older version cannot be checked.
+    /// end of a sentence about it.
     pub(super) async fn unreliable_brokers(
         &self,
         brokers: &[NodeId],
@@ -256,11 +247,9 @@ impl Cluster {
         let check = |broker: NodeId| async move {
             let condition = if broker == self.router.id() {
                 self.condition_after_flush(deadline).await
-            } else if self.broker_supports(broker, CONDITIONS_LEVEL) {
+            } else {
                 let call = GetCondition { flushes: true };
                 self.query_broker(broker, call, deadline).await.unwrap_or_default()
-            } else {
-                return None;
             };
             let problem = match condition.impairment {
                 Some(Impairment::StalledDisk) => "has a stalled disk",
@@ -277,10 +266,6 @@ impl Cluster {
         let flush = timeout_at(deadline, self.conditions.probe.confirm(self.replicas.store()));
         let has_flushed = !self.is_impaired(self.router.id()) && flush.await == Ok(true);
         Condition { has_flushed, ..self.own_condition() }
-    }
-
-    fn broker_supports(&self, broker: NodeId, level: u32) -> bool {
-        self.image().version_of(broker).is_some_and(|it| it.level >= level)
     }
 
     async fn query_broker<C: Call>(

@@ -15,7 +15,7 @@ use server_core::metadata::image::Recreation;
 use server_core::metadata::{NewPlacement, Refusal};
 use tokio::time::Instant;
 
-/// Requests empty coordinators in place of these groups. Needs feature level 7.
+/// Requests empty coordinators in place of these groups.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct RecreateCoordinators(pub(super) Vec<GroupId>);
 

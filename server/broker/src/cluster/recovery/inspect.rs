@@ -5,7 +5,6 @@ use crate::cluster::Cluster;
 use crate::cluster::calls::ReplicaEnd;
 use crate::cluster::status::ClusterStatusReports;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
-use protocol::levels::RECOVERY_LEVEL;
 use raft::{Fault, GroupHealth, GroupId, Index, NodeId, Offset};
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
@@ -26,7 +25,7 @@ const READ_BYTES: usize = 16 << 20;
 /// The polling interval while a broker opens its replicas.
 const OPENING_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Requests the condition of a broker's replicas. Needs feature level 7 of that broker.
+/// Requests the condition of a broker's replicas.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct InspectReplicas {
     groups: Vec<GroupId>,
@@ -83,9 +82,6 @@ impl Inspector<'_> {
         if self.status.unresponsive.contains(&broker) {
             return None;
         }
-        if image.version_of(broker).is_none_or(|it| it.level < RECOVERY_LEVEL) {
-            return self.inspect_older(broker, groups).await;
-        }
         let mut found = Vec::new();
         for groups in groups.chunks(INSPECTED_MAX) {
             let verify_for = verify_until.saturating_duration_since(Instant::now());
@@ -103,18 +99,6 @@ impl Inspector<'_> {
             });
         }
         Some(found)
-    }
-
-    /// Derives the inspections from the calls that an earlier release has.
-    async fn inspect_older(&self, broker: NodeId, groups: &[GroupId]) -> Option<Vec<Inspection>> {
-        let (ends, _) = self.cluster.query_log_ends(&[broker], groups).await;
-        let inspect = |group: &GroupId| {
-            let end = ends.get(group).and_then(|ends| Some(ends.first()?.1));
-            let fault = self.status.broken.iter().find(|it| (it.0, it.1) == (broker, *group));
-            let fault = fault.map(|(_, _, reason)| reason.clone());
-            (end.is_some() || fault.is_some()).then(|| unverified(*group, end, fault))
-        };
-        groups.iter().map(inspect).collect()
     }
 }
 

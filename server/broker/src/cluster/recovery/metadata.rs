@@ -6,7 +6,7 @@ use super::metadata_log::{Contents, Replacement};
 use crate::cluster::halt::Halt;
 use crate::planner::placements;
 use protocol::api::RECOVERY_EPOCH_STEP;
-use protocol::levels::{FEATURE_LEVEL, RECOVERY_LEVEL};
+use protocol::levels::{FEATURE_LEVEL, FLOOR_LEVEL};
 use raft::{GroupId, Member, NodeId, Position, Term};
 use serde::Serialize;
 use serde_json::json;
@@ -107,9 +107,9 @@ impl MetadataRecovery {
             check_no_quorum(&voters, remains)?;
         }
         // An earlier release would take the logs of skipped groups for those of deleted topics.
-        let raises_level_to = (!image.has_level(RECOVERY_LEVEL)).then_some(RECOVERY_LEVEL);
+        let raises_level_to = image.is_below_floor().then_some(FLOOR_LEVEL);
         for command in [
-            Command::Finalize { software: Software::current(RECOVERY_LEVEL) },
+            Command::Finalize { software: Software::floor() },
             Command::Found { cluster },
             Command::Recover { lost: lost.to_vec(), survivors: Vec::new() },
         ] {

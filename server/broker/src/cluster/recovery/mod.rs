@@ -32,7 +32,6 @@ use crate::planner::placements;
 use audit::RECOVERIES_FILE;
 use plan::Recovery;
 use protocol::api::{RecoveryRequest, RecoveryView};
-use protocol::levels::RECOVERY_LEVEL;
 use raft::{GroupId, NodeId};
 use serde_json::json;
 use server_core::error::{Error, ErrorKind};
@@ -61,9 +60,6 @@ impl Cluster {
         }
         if let Some(broker) = self.first_running(&lost).await {
             return Err(refusal(format!("broker {broker} is running, so it is not lost")));
-        }
-        if request.recreate_coordinators {
-            image.require_level(RECOVERY_LEVEL, "recreating a coordinator")?;
         }
         let scope = Scope { image: &image, lost: &lost, named: named_source(&image, request)? };
         let findings = Box::pin(self.survey_groups(&scope, deadline)).await?;

@@ -105,8 +105,6 @@ fn of_node(
         let text = format!("node {node} keeps only its last {limit} events of {subject}");
         gaps.push(EventGap::new(GapReason::Evicted, node, record.event.at_ms, text));
     }
-    let first = report.records.first().filter(|_| report.is_legacy).filter(is_new);
-    gaps.extend(first.map(|first| lost(first, "its version does not store events")));
     // Others saw the node return at a time of which it has no record.
     let has_run_between = |from_ms: i64, to_ms: i64| {
         let to_ms = to_ms.saturating_sub(START_TOLERANCE_MS);

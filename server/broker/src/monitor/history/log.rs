@@ -253,7 +253,7 @@ impl EventLog {
             records: selected.into_iter().cloned().collect(),
             evicted: self.evicted.values().cloned().collect(),
             head: self.head,
-            is_legacy: false,
+            reserved: false,
         }
     }
 }

@@ -6,8 +6,6 @@ use std::collections::BTreeMap;
 
 /// How long before its own record of a start a node may appear to respond, given clock errors.
 pub(super) const START_TOLERANCE_MS: i64 = 1_000;
-/// How late a node without the history may report an outage.
-const LEGACY_DELAY_MS: i64 = 3_000;
 /// How long a node that has failed may still count as responding for an observer.
 const DETECTION_MS: i64 = 2_000;
 
@@ -55,7 +53,7 @@ impl<'a> Outage<'a> {
 }
 
 /// Returns the outages in `records`, which are sorted by time.
-pub(super) fn find<'a>(records: &[&'a Record], is_legacy: impl Fn(u64) -> bool) -> Vec<Outage<'a>> {
+pub(super) fn find<'a>(records: &[&'a Record]) -> Vec<Outage<'a>> {
     let mut by_node: BTreeMap<u64, Vec<Outage<'a>>> = BTreeMap::new();
     // By observer and node, the index of the outage whose end the observer has yet to report.
     let mut awaited: BTreeMap<(u64, u64), usize> = BTreeMap::new();
@@ -65,8 +63,7 @@ pub(super) fn find<'a>(records: &[&'a Record], is_legacy: impl Fn(u64) -> bool) 
         match record.fact {
             Fact::Down { node, is_confirmed } => {
                 let outages = by_node.entry(node).or_default();
-                let delay_ms = if is_legacy(observer) { LEGACY_DELAY_MS } else { 0 };
-                let current = outages.pop_if(|it| it.lasts_beyond(at_ms.saturating_sub(delay_ms)));
+                let current = outages.pop_if(|it| it.lasts_beyond(at_ms));
                 let mut outage = current.unwrap_or_else(|| begin(node));
                 outage.downs.push(record);
                 outage.proofs.extend(is_confirmed.then_some(record));

@@ -71,27 +71,8 @@ pub(crate) struct Report {
     pub(super) evicted: Vec<Record>,
     /// The key of the node's last record.
     pub(super) head: Option<Key>,
-    /// Whether the node's version keeps events in memory only, and reports outages late.
-    pub(super) is_legacy: bool,
-}
-
-impl Report {
-    /// Converts all events of a node that does not support the history.
-    pub(crate) fn from_legacy(events: Vec<EventView>) -> Self {
-        let convert = |event: EventView| {
-            let named = event.text.rsplit_once(": node ").and_then(|(_, id)| id.parse().ok());
-            let fact = match (event.kind.as_str(), named) {
-                ("broker-silent", Some(node)) => Fact::Down { node, is_confirmed: true },
-                ("broker-back", Some(node)) => Fact::Up { node },
-                ("started", _) => Fact::Started,
-                _ => Fact::Plain,
-            };
-            Record { recorded_ms: event.at_ms, event, fact }
-        };
-        let records: Vec<Record> = events.into_iter().map(convert).collect();
-        let head = records.iter().map(Record::key).max();
-        Self { records, evicted: Vec::new(), head, is_legacy: true }
-    }
+    /// Always false. Release 0.6.0 expects the byte.
+    pub(super) reserved: bool,
 }
 
 /// The reports of all members by node id, with `None` for a node that did not respond.

@@ -2,7 +2,7 @@ use super::file::{Line, Stored};
 use super::log::{FILE_LINES_MAX, FREQUENT_EVENTS_MAX};
 use super::record::Reports;
 use super::*;
-use protocol::api::{ActivitySample, EventView};
+use protocol::api::ActivitySample;
 use std::collections::BTreeMap;
 use std::fs;
 
@@ -142,18 +142,6 @@ fn a_follower_receives_each_event_once_whenever_it_is_reported() {
     // The node loses its file, and its clock goes back.
     nodes.0.insert(3, EventLog::restore(3, Stored(vec![None]), 2));
     assert_eq!(nodes.follow(&mut position), "2 started, 0..2 lost");
-}
-
-#[test]
-fn the_late_report_of_an_older_version_is_no_second_fault() {
-    let mut nodes = Nodes::new();
-    nodes.run("10 1 down 2, 900 1 up 2");
-    let position = EventPosition::since(1);
-    let mut reports = nodes.reports(&position);
-    let (kind, text) = ("broker-silent".to_owned(), "not responding: node 2".to_owned());
-    let late = EventView { at_ms: 1000, node: 3, number: 7, kind, text };
-    reports.insert(3, Some(Report::from_legacy(vec![late])));
-    assert_eq!(summarize(&merge(&reports, position, 9, 0)), "10 silent, 900 back, 0..1000 lost");
 }
 
 #[test]

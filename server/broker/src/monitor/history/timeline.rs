@@ -29,7 +29,7 @@ pub(crate) fn merge(
     position.last.retain(|node, last| report_of(*node).is_none_or(|it| Some(*last) <= it.head));
     let mut records: Vec<&Record> = reports.values().flatten().flat_map(|it| &it.records).collect();
     records.sort_by(|a, b| a.event.cmp(&b.event));
-    let outages = outages::find(&records, |node| report_of(node).is_some_and(|it| it.is_legacy));
+    let outages = outages::find(&records);
     let mut events: Vec<&EventView> = records
         .iter()
         .filter(|it| matches!(it.fact, Fact::Plain | Fact::Started) && !position.has_passed(it))

@@ -1,5 +1,4 @@
-//! The calls for idempotency keys, and how a partition's leader serves them. They need feature
-//! level 7.
+//! The calls for idempotency keys, and how a partition's leader serves them.
 
 use crate::replicas::disks::Priority;
 use crate::replicas::leader_append::{durability, out_of_sequence};
@@ -10,7 +9,6 @@ use crate::routing::{
 };
 use bytes::Bytes;
 use protocol::batch::RecordBatch;
-use protocol::levels::REQUEST_KEYS_LEVEL;
 use raft::{Acks, Outcome};
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
@@ -112,10 +110,6 @@ impl Replicas {
         deadline: Instant,
     ) -> Result<Arc<ProducerStateManager>, NotServed> {
         self.partition(target)?;
-        // Until this node knows the level, it accepts unstamped attempts without a check.
-        if !self.router.image().has_level(REQUEST_KEYS_LEVEL) {
-            return Err(NotServed::no_leader());
-        }
         let group = self.router.node().group(target.group).ok_or_else(NotServed::no_leader)?;
         if let Err(reason) = group.leading(deadline).await {
             self.router.check_appended(target, Outcome::NotAppended(reason))?;

@@ -21,7 +21,6 @@ pub(crate) use calls::{AppendKeyed, ClaimKey, FindKey};
 use super::{AppendBatch, Idempotence, Produced, Replicas};
 use crate::routing::Target;
 use calls::KeyUse;
-use protocol::levels::REQUEST_KEYS_LEVEL;
 use protocol::partitioner::{Murmur2, Partitioner};
 use protocol::{PartitionId, TopicName};
 use server_core::error::{Error, ErrorKind};
@@ -70,7 +69,7 @@ fn relate(attempt: Stamp, earlier: KeyUse, homes: u32) -> Relation {
 }
 
 impl KeyedRequest {
-    /// Returns `None` if the feature level allows no stamps. `partition` must exist.
+    /// Returns `None` if `partition` does not exist.
     pub(super) fn new(
         image: &Image,
         (name, topic): (&TopicName, &Topic),
@@ -78,9 +77,6 @@ impl KeyedRequest {
         (user, key): (&str, &[u8]),
         fingerprint: i32,
     ) -> Option<Self> {
-        if !image.has_level(REQUEST_KEYS_LEVEL) {
-            return None;
-        }
         let homes = image.key_homes(topic).min(topic.partition_count());
         let home = partition.unwrap_or_else(|| Murmur2.partition(key, homes));
         // Neither a user name nor a header has a NUL, so no other pair or bare key has this id.
@@ -158,11 +154,8 @@ impl Replicas {
         deadline: Instant,
     ) -> Result<Produced, Error> {
         let batch = append.batch.clone();
-        let (produced, is_unstamped) = if self.router.image().has_level(REQUEST_KEYS_LEVEL) {
-            self.router.route(self, target, AppendKeyed { append, bare_id }, deadline).await?
-        } else {
-            (self.router.route(self, target, append, deadline).await?, true)
-        };
+        let (produced, is_unstamped) =
+            self.router.route(self, target, AppendKeyed { append, bare_id }, deadline).await?;
         if produced.duplicate && is_unstamped {
             Box::pin(self.compare_with_stored(target, batch, produced.base_offset)).await?;
         }

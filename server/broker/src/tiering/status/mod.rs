@@ -1,9 +1,5 @@
 //! Reports the sizes, the lag and the failures of tiered partitions.
 
-mod level5;
-
-pub(crate) use level5::GetLevel5TierStatus;
-
 use super::Tiering;
 use crate::cluster::has_tiered_topic;
 use crate::replicas::LocalPartition;
@@ -132,7 +128,7 @@ pub struct UnreadableOffsets {
     pub reason: String,
 }
 
-/// Requests a broker's tiering status. Needs feature level 6.
+/// Requests a broker's tiering status.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetTierStatus;
 
@@ -223,16 +219,11 @@ impl Tiering {
             if broker == self.router.id() {
                 return Some(self.local_status());
             }
-            let router = &self.router;
-            if self.has_manifests() {
-                return router
-                    .call_broker(broker, METADATA_GROUP, GetTierStatus, deadline)
-                    .await
-                    .ok()?
-                    .ok();
-            }
-            let status = router.call_broker(broker, METADATA_GROUP, GetLevel5TierStatus, deadline);
-            status.await.ok()?.ok().map(TierStatus::from)
+            self.router
+                .call_broker(broker, METADATA_GROUP, GetTierStatus, deadline)
+                .await
+                .ok()?
+                .ok()
         });
         join_all(queries).await.into_iter().flatten().collect()
     }

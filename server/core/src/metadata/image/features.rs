@@ -2,8 +2,9 @@
 
 use super::Image;
 use crate::error::{Error, ErrorKind};
-use crate::metadata::apply_limits::{PARTITIONS_MAX, SMALL_TOPIC_PARTITIONS_MAX};
-use protocol::levels::{COPIES_LEVEL, LARGE_TOPICS_LEVEL};
+use crate::history::rules::{LARGE_TOPICS_LEVEL, SMALL_TOPIC_PARTITIONS_MAX};
+use crate::metadata::apply_limits::PARTITIONS_MAX;
+use protocol::levels::FLOOR_LEVEL;
 
 impl Image {
     /// Returns whether the cluster has finalized feature level `level` or a later one.
@@ -41,16 +42,29 @@ impl Image {
             let message = format!("{partitions} partitions; 1 to {PARTITIONS_MAX} are allowed");
             return Err(Error::new(ErrorKind::InvalidSettings, message));
         }
-        if partitions > SMALL_TOPIC_PARTITIONS_MAX {
-            let feature = format!("a topic with more than {SMALL_TOPIC_PARTITIONS_MAX} partitions");
-            self.require_level(LARGE_TOPICS_LEVEL, &feature)?;
-        }
         Ok(())
     }
 
-    /// Checks that the cluster supports origins and the bulk requests of backups and mirrors.
-    pub fn require_copies(&self) -> Result<(), Error> {
-        let result = self.require_level(COPIES_LEVEL, "this request");
-        result.map_err(|message| Error::new(ErrorKind::PolicyViolation, message))
+    /// Returns whether the level is too low for this build to serve anything.
+    pub fn is_below_floor(&self) -> bool {
+        !self.has_level(FLOOR_LEVEL)
+    }
+
+    /// Fails with a retriable error while the level is too low for this build to serve anything.
+    pub fn check_floor(&self) -> Result<(), Error> {
+        if !self.is_below_floor() {
+            return Ok(());
+        }
+        let message = if self.cluster().is_nil() {
+            "this node has not joined a cluster yet".to_owned()
+        } else {
+            format!(
+                "the cluster is at feature level {}, and serves once all brokers have started with \
+                 this version; if the others are stopped and cannot start, run `ottla cluster \
+                 finalize`",
+                self.software().level
+            )
+        };
+        Err(Error::new(ErrorKind::NotReady, message))
     }
 }

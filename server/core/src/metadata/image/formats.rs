@@ -1,22 +1,16 @@
 //! The formats of an image in a checkpoint.
 //!
 //! Format 7 consists of the serialized fields of [`Image`], and earlier formats are only decoded. A
-//! later format is written only if the image has the state that it adds. That state needs a feature
-//! level, so every node of the cluster can read the checkpoint.
+//! later format is written only if the image has the state that it adds. Replicas compare the hashes
+//! of their checkpoints, so this choice can change only with a feature level.
 
-use super::{Image, PersistentMap, Placement, Relocation, Topic};
-use crate::config::ClusterSettings;
-use crate::metadata::access::AccessTable;
+use super::{Image, PersistentMap, old_formats};
 use crate::metadata::apply_limits::REPAIRED_BOUND_MAX;
 use crate::metadata::fork::Fork;
-use crate::metadata::level::Software;
 use crate::metadata::origin::Origins;
 use crate::metadata::queue::Queue;
-use crate::metadata::registration::{BrokerState, Listeners, Registration};
 use crate::metadata::tier_location::TierLocation;
 use crate::security::UserName;
-use protocol::TopicName;
-use raft::NodeId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -24,96 +18,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use storage::codec::{VALUE_BYTES_MAX, decode_within, encode_versioned, version_of};
-use storage::{GroupId, planted};
+use storage::planted;
 use uuid::Uuid;
 
 pub(super) const FORMAT_MAX: u8 = 12;
-
-/// Image format 1, the original format.
-#[derive(Deserialize)]
-struct ImageFormatV1 {
-    revision: u64,
-    cluster: Uuid,
-    brokers: BTreeMap<NodeId, Registration>,
-    topics: PersistentMap<TopicName, Arc<Topic>>,
-    next_group: GroupId,
-    coordinators: Vec<Placement>,
-}
-
-impl From<ImageFormatV1> for Image {
-    fn from(v1: ImageFormatV1) -> Self {
-        let ImageFormatV1 { revision, cluster, brokers, topics, next_group, coordinators } = v1;
-        Self { revision, cluster, brokers, topics, next_group, coordinators, ..Self::default() }
-    }
-}
-
-/// Image format 2, which adds the feature level and the broker versions.
-#[derive(Deserialize)]
-struct ImageFormatV2 {
-    first: ImageFormatV1,
-    software: Software,
-    versions: BTreeMap<NodeId, Software>,
-}
-
-impl From<ImageFormatV2> for Image {
-    fn from(ImageFormatV2 { first, software, versions }: ImageFormatV2) -> Self {
-        Self { software, versions, ..first.into() }
-    }
-}
-
-/// Image format 3, which adds the brokers' Kafka listeners.
-#[derive(Deserialize)]
-struct ImageFormatV3 {
-    second: ImageFormatV2,
-    listeners: BTreeMap<NodeId, Listeners>,
-}
-
-impl From<ImageFormatV3> for Image {
-    fn from(ImageFormatV3 { second, listeners }: ImageFormatV3) -> Self {
-        Self { listeners, ..second.into() }
-    }
-}
-
-/// Image format 4, which adds moves, broker states and removed brokers.
-#[derive(Deserialize)]
-struct ImageFormatV4 {
-    third: ImageFormatV3,
-    relocations: PersistentMap<GroupId, Arc<Relocation>>,
-    states: BTreeMap<NodeId, BrokerState>,
-    removed: BTreeMap<NodeId, Uuid>,
-}
-
-impl From<ImageFormatV4> for Image {
-    fn from(ImageFormatV4 { third, relocations, states, removed }: ImageFormatV4) -> Self {
-        Self { relocations, states, removed, ..third.into() }
-    }
-}
-
-/// Image format 5, which adds users and ACLs.
-#[derive(Deserialize)]
-struct ImageFormatV5 {
-    fourth: ImageFormatV4,
-    access: Arc<AccessTable>,
-}
-
-impl From<ImageFormatV5> for Image {
-    fn from(ImageFormatV5 { fourth, access }: ImageFormatV5) -> Self {
-        Self { access, ..fourth.into() }
-    }
-}
-
-/// Image format 6, which adds the cluster-wide settings.
-#[derive(Deserialize)]
-struct ImageFormatV6 {
-    fifth: ImageFormatV5,
-    settings: ClusterSettings,
-}
-
-impl From<ImageFormatV6> for Image {
-    fn from(ImageFormatV6 { fifth, settings }: ImageFormatV6) -> Self {
-        Self { settings, ..fifth.into() }
-    }
-}
 
 /// Image format 8, which adds the deleted users.
 #[derive(Serialize, Deserialize)]
@@ -240,12 +148,12 @@ pub(super) fn encode_image(image: &Image) -> Vec<u8> {
 /// Decodes an image without its derived fields.
 pub(super) fn decode_image(bytes: &[u8]) -> io::Result<Image> {
     Ok(match version_of(bytes) {
-        1 => decode::<ImageFormatV1>(bytes)?.into(),
-        2 => decode::<ImageFormatV2>(bytes)?.into(),
-        3 => decode::<ImageFormatV3>(bytes)?.into(),
-        4 => decode::<ImageFormatV4>(bytes)?.into(),
-        5 => decode::<ImageFormatV5>(bytes)?.into(),
-        6 => decode::<ImageFormatV6>(bytes)?.into(),
+        1 => decode::<old_formats::ImageFormatV1>(bytes)?.into(),
+        2 => decode::<old_formats::ImageFormatV2>(bytes)?.into(),
+        3 => decode::<old_formats::ImageFormatV3>(bytes)?.into(),
+        4 => decode::<old_formats::ImageFormatV4>(bytes)?.into(),
+        5 => decode::<old_formats::ImageFormatV5>(bytes)?.into(),
+        6 => decode::<old_formats::ImageFormatV6>(bytes)?.into(),
         7 => decode(bytes)?,
         8 => decode::<ImageFormatV8<'_>>(bytes)?.into(),
         9 => decode::<ImageFormatV9<'_>>(bytes)?.into(),

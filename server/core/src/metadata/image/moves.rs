@@ -18,9 +18,9 @@
 
 use super::{Image, Placement, RaftGroupOwner};
 use crate::error::{Error, ErrorKind};
+use crate::history::rules::BOUNDED_MOVES_LEVEL;
 use crate::invariants::{CheckResult, ensure};
 use crate::metadata::command::{MoveCause, NewPlacement, Refusal};
-use protocol::levels::BOUNDED_MOVES_LEVEL;
 use raft::{GroupId, Member, Membership, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,17 +3,10 @@
 use super::Image;
 use crate::error::{Error, ErrorKind};
 use crate::metadata::queue::Queue;
-use protocol::levels::QUEUES_LEVEL;
 use std::sync::Arc;
 use uuid::Uuid;
 
 impl Image {
-    /// Checks that the cluster's feature level allows queues.
-    pub fn require_queues(&self) -> Result<(), Error> {
-        let result = self.require_level(QUEUES_LEVEL, "a queue");
-        result.map_err(|message| Error::new(ErrorKind::PolicyViolation, message))
-    }
-
     /// Returns all queues, sorted by name.
     pub fn queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
         self.queues.values()

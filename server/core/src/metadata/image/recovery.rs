@@ -1,5 +1,5 @@
 //! The changes of an image that only a recovery makes: [forks](crate::metadata::fork), and
-//! coordinators that start again empty. Both require feature level 7.
+//! coordinators that start again empty.
 
 use super::{Image, Placement, RaftGroupOwner};
 use crate::invariants::{CheckResult, enforce, ensure};

@@ -4,11 +4,7 @@
 //! broker at the cluster's feature level understands. Converting a result again does not change it.
 
 use super::ignored::IgnoredSetting;
-use super::table::{
-    ACKS_ONE_POLICY, FLUSH_MESSAGES, FLUSH_MS, KEY_SCHEMA_VALIDATION, LEADER_RACK, LIMIT_MAX,
-    MAX_COMPACTION_LAG_MS, MIN_COMPACTION_LAG_MS, REMOTE_STORAGE_ENABLE, SCHEMA_REGISTRY_BUILTIN,
-    Setting, TIER_SETTINGS, VALUE_SCHEMA_VALIDATION,
-};
+use super::table::Setting;
 use crate::error::{Error, ErrorKind};
 use std::collections::BTreeMap;
 
@@ -29,20 +25,13 @@ pub fn canonical_changes(
             continue;
         }
         let setting = Setting::named(name)?;
-        let mut value = value.as_deref().map(|value| setting.canonical(value)).transpose()?;
-        if let Some(text) = &value
-            && let Err(message) = require_level(setting.level(text), &format!("{name}={text:?}"))
-        {
-            // Tools that copy a topic send Kafka's defaults, and they must work during an upgrade.
-            if !is_kafka_default(name, text) {
-                return Err(Error::new(ErrorKind::InvalidSettings, message));
-            }
-            value = None;
-        }
-        // A setting of a later level cannot have been set, and an older controller would reject its
-        // name.
-        if require_level(setting.level(setting.default), name).is_ok() {
-            canonical.insert(name.clone(), value);
+        let value = value.as_deref().map(|value| setting.canonical(value)).transpose()?;
+        let text = value.as_deref().unwrap_or(setting.default);
+        match require_level(setting.level(), &format!("{name}={text:?}")) {
+            Ok(()) => drop(canonical.insert(name.clone(), value)),
+            // Tools that copy a topic send its defaults, and they must work during an upgrade.
+            Err(_) if text == setting.default => {}
+            Err(message) => return Err(Error::new(ErrorKind::InvalidSettings, message)),
         }
     }
     Ok(canonical)
@@ -73,28 +62,9 @@ pub fn is_satisfied(name: &str, current: Option<&str>, desired: &str) -> bool {
     })
 }
 
-/// Returns whether a value that needs a later feature level is Kafka's default, or has the same
-/// effect.
-fn is_kafka_default(name: &str, value: &str) -> bool {
-    match name {
-        ACKS_ONE_POLICY => value == "quorum",
-        FLUSH_MESSAGES | FLUSH_MS | MAX_COMPACTION_LAG_MS => value.parse() == Ok(LIMIT_MAX),
-        KEY_SCHEMA_VALIDATION
-        | VALUE_SCHEMA_VALIDATION
-        | SCHEMA_REGISTRY_BUILTIN
-        | REMOTE_STORAGE_ENABLE => value == "false",
-        LEADER_RACK => value.is_empty(),
-        MIN_COMPACTION_LAG_MS => value == "0",
-        // The other settings of tiering have no effect without it.
-        _ => TIER_SETTINGS.contains(&name),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const NEVER: &str = "9223372036854775807";
 
     fn convert(level: u32, name: &str, value: Option<&str>) -> Result<Vec<Option<String>>, Error> {
         let changes = BTreeMap::from([(name.to_owned(), value.map(str::to_owned))]);
@@ -112,9 +82,9 @@ mod tests {
 
     #[test]
     fn ignored_settings_are_dropped_and_unknown_ones_rejected() {
-        assert_eq!(convert(2, "preallocate", Some("true")), Ok(vec![]));
-        assert_eq!(convert(2, "preallocate", None), Ok(vec![]));
-        assert_eq!(convert(2, "no.such", Some("1")).unwrap_err().kind, ErrorKind::UnknownSetting);
+        assert_eq!(convert(7, "preallocate", Some("true")), Ok(vec![]));
+        assert_eq!(convert(7, "preallocate", None), Ok(vec![]));
+        assert_eq!(convert(7, "no.such", Some("1")).unwrap_err().kind, ErrorKind::UnknownSetting);
     }
 
     #[test]
@@ -128,16 +98,12 @@ mod tests {
     }
 
     #[test]
-    fn level_1_stores_only_what_older_brokers_accept() {
-        assert_eq!(convert(1, "retention.ms", Some(" 1")), Ok(vec![Some("1".to_owned())]));
-        assert_eq!(convert(1, FLUSH_MS, Some(NEVER)), Ok(vec![None]));
-        assert_eq!(convert(1, MAX_COMPACTION_LAG_MS, Some(NEVER)), Ok(vec![]));
-        assert_eq!(convert(1, MIN_COMPACTION_LAG_MS, Some("0")), Ok(vec![]));
-        assert_eq!(convert(1, MIN_COMPACTION_LAG_MS, None), Ok(vec![]));
-        for (name, value) in [(MIN_COMPACTION_LAG_MS, "1"), ("cleanup.policy", "")] {
-            let error = convert(1, name, Some(value)).unwrap_err();
-            assert_eq!(error.message, format!("{name}={value:?}"));
-            assert_eq!(convert(2, name, Some(value)), Ok(vec![Some(value.to_owned())]));
-        }
+    fn a_setting_of_a_later_level_is_accepted_only_at_its_default() {
+        let name = "acks.one.policy";
+        assert_eq!(convert(7, "retention.ms", Some(" 1")), Ok(vec![Some("1".to_owned())]));
+        assert_eq!(convert(7, name, Some("quorum")), Ok(vec![]));
+        assert_eq!(convert(7, name, None), Ok(vec![]));
+        assert_eq!(convert(7, name, Some("leader")).unwrap_err().kind, ErrorKind::InvalidSettings);
+        assert_eq!(convert(8, name, Some("leader")), Ok(vec![Some("leader".to_owned())]));
     }
 }

@@ -4,7 +4,7 @@ use super::syntax;
 use crate::config::nearest;
 use crate::config::units::{self, Quantity};
 use crate::error::{Error, ErrorKind};
-use protocol::levels::{ACKS_ONE_LEVEL, EXTENDED_SETTINGS_LEVEL, REGISTRY_LEVEL, TIERING_LEVEL};
+use protocol::levels::ACKS_ONE_LEVEL;
 
 /// The definition of a topic setting.
 #[derive(Debug)]
@@ -355,27 +355,9 @@ impl Setting {
         })
     }
 
-    /// Returns the feature level that a cluster needs to store a canonical value.
-    pub(super) fn level(&self, value: &str) -> u32 {
-        let within = |min: u64, max: u64| {
-            value.parse().is_ok_and(|number: u64| (min..=max).contains(&number))
-        };
-        let is_level_1 = match self.name {
-            ACKS_ONE_POLICY => return ACKS_ONE_LEVEL,
-            KEY_SCHEMA_VALIDATION | VALUE_SCHEMA_VALIDATION | SCHEMA_REGISTRY_BUILTIN => {
-                return REGISTRY_LEVEL;
-            }
-            name if TIER_SETTINGS.contains(&name) => return TIERING_LEVEL,
-            CLEANUP_POLICY => !value.is_empty(),
-            FLUSH_MESSAGES => within(1, 1_000_000_000),
-            FLUSH_MS => within(1, 3_600_000),
-            LEADER_RACK | MAX_COMPACTION_LAG_MS | MIN_COMPACTION_LAG_MS => false,
-            MAX_MESSAGE_BYTES => within(1024, 8 << 20),
-            MIN_INSYNC_REPLICAS => within(1, 5),
-            SEGMENT_BYTES => value == UNSET || within(SEGMENT_BYTES_MIN, 1 << 30),
-            _ => true,
-        };
-        if is_level_1 { 1 } else { EXTENDED_SETTINGS_LEVEL }
+    /// Returns the feature level that a cluster needs to store the setting.
+    pub(super) fn level(&self) -> u32 {
+        if self.name == ACKS_ONE_POLICY { ACKS_ONE_LEVEL } else { 1 }
     }
 }
 
@@ -509,33 +491,32 @@ mod tests {
 
     #[test]
     fn every_spelling_that_kafka_accepts_has_one_canonical_value() {
-        for (name, value, canonical, level) in [
-            (ACKS_ONE_POLICY, " leader", "leader", 8),
-            (CLEANUP_POLICY, " compact , delete ", "compact,delete", 1),
-            (CLEANUP_POLICY, "compact,compact", "compact", 1),
-            (CLEANUP_POLICY, " ", "", 2),
-            (COMPRESSION_TYPE, "\tgzip\n", "gzip", 1),
-            (FLUSH_MESSAGES, "1000000001", "1000000001", 2),
-            (FLUSH_MS, "0", "0", 2),
-            (FLUSH_MS, "12345678", "12345678", 2),
-            (LEADER_RACK, " zone-a ", "zone-a", 2),
-            (MAX_COMPACTION_LAG_MS, "100", "100", 2),
-            (MAX_MESSAGE_BYTES, "0", "0", 2),
-            (MAX_MESSAGE_BYTES, "8388608", "8388608", 1),
-            (MAX_MESSAGE_BYTES, "8388609", "8388609", 2),
-            (MIN_CLEANABLE_DIRTY_RATIO, " 0.5d", "0.5", 1),
-            (MIN_INSYNC_REPLICAS, "6", "6", 2),
-            (RETENTION_BYTES, "-5", "-1", 1),
-            (RETENTION_MS, " 1000", "1000", 1),
-            (RETENTION_MS, "+007", "7", 1),
-            (RETENTION_MS, "-01", "-1", 1),
-            (RETENTION_MS, "-0", "0", 1),
-            (SEGMENT_BYTES, " -1", "-1", 1),
-            (SEGMENT_BYTES, "2147483647", "2147483647", 2),
+        for (name, value, canonical) in [
+            (ACKS_ONE_POLICY, " leader", "leader"),
+            (CLEANUP_POLICY, " compact , delete ", "compact,delete"),
+            (CLEANUP_POLICY, "compact,compact", "compact"),
+            (CLEANUP_POLICY, " ", ""),
+            (COMPRESSION_TYPE, "\tgzip\n", "gzip"),
+            (FLUSH_MESSAGES, "1000000001", "1000000001"),
+            (FLUSH_MS, "0", "0"),
+            (FLUSH_MS, "12345678", "12345678"),
+            (LEADER_RACK, " zone-a ", "zone-a"),
+            (MAX_COMPACTION_LAG_MS, "100", "100"),
+            (MAX_MESSAGE_BYTES, "0", "0"),
+            (MAX_MESSAGE_BYTES, "8388608", "8388608"),
+            (MAX_MESSAGE_BYTES, "8388609", "8388609"),
+            (MIN_CLEANABLE_DIRTY_RATIO, " 0.5d", "0.5"),
+            (MIN_INSYNC_REPLICAS, "6", "6"),
+            (RETENTION_BYTES, "-5", "-1"),
+            (RETENTION_MS, " 1000", "1000"),
+            (RETENTION_MS, "+007", "7"),
+            (RETENTION_MS, "-01", "-1"),
+            (RETENTION_MS, "-0", "0"),
+            (SEGMENT_BYTES, " -1", "-1"),
+            (SEGMENT_BYTES, "2147483647", "2147483647"),
         ] {
             let setting = Setting::named(name).unwrap();
             assert_eq!(setting.canonical(value).unwrap(), canonical, "{name}={value:?}");
-            assert_eq!(setting.level(canonical), level, "{name}={value:?}");
         }
     }
 

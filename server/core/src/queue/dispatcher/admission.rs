@@ -184,7 +184,7 @@ impl Dispatcher {
         released_ms: Option<i64>,
     ) {
         let key = key_hash.filter(|_| self.settings.order_by_key);
-        if let Some(due_ms) = released_ms.filter(|_| key.is_some() && self.tracks_jobs) {
+        if let Some(due_ms) = released_ms.filter(|_| key.is_some()) {
             self.progress.jobs.turns.insert(offset, Turn { position: self.progress.next, due_ms });
             self.changes.turns.insert(offset);
         }
@@ -204,9 +204,7 @@ impl Dispatcher {
         }
         let is_from_future = arrival.timestamp > self.wall_ms.saturating_add(CLOCK_SKEW_MS_MAX);
 
-        // Without a schedule, holding a record is the only way not to deliver it early.
-        let held_until =
-            delayed_until.filter(|_| !is_from_future).max(due_ms.filter(|_| !self.is_extended));
+        let held_until = delayed_until.filter(|_| !is_from_future);
         if let Some(until_ms) = held_until.filter(|until_ms| *until_ms > self.wall_ms) {
             self.held = Some(HeldRecord { offset, until_ms, delay_ms });
             return None;
@@ -224,8 +222,7 @@ impl Dispatcher {
             return None;
         }
         let slot = due_ms.map(|due_ms| Slot { due_ms, offset });
-        if let Some(slot) = slot.filter(|slot| self.is_extended && !self.schedule.has_passed(*slot))
-        {
+        if let Some(slot) = slot.filter(|slot| !self.schedule.has_passed(*slot)) {
             self.schedule.add(slot, self.is_crowded());
             return None;
         }

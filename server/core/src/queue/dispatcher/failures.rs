@@ -100,7 +100,7 @@ impl Dispatcher {
         {
             self.set_death(*oldest, None);
         }
-        if self.is_extended && !is_crowded {
+        if !is_crowded {
             self.set_death(offset, Some(Death { at_ms: self.wall_ms, deliveries, cause }));
         }
         self.forget_oldest_dead(ranges_max);

@@ -148,7 +148,6 @@ mod tests {
         let values = [(names::ORDER_BY_KEY, "true"), (names::DEAD_LETTER_TOPIC, "dead")];
         let mut queue =
             Dispatcher::new(Progress::default(), Arc::new(settings(&values).unwrap()), 0);
-        queue.is_extended = true;
         for (offset, key) in (0..).zip([b"a", b"a", b"b", b"c"]) {
             queue.admit(offset, Arrival { key: Some(key), ..Arrival::default() });
         }

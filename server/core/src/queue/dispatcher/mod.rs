@@ -58,10 +58,6 @@ use updates::Changes;
 #[derive(Debug, Default)]
 pub struct Dispatcher {
     pub settings: Arc<QueueSettings>,
-    /// Whether the cluster's feature level allows a schedule and causes of death.
-    pub is_extended: bool,
-    /// Whether it allows the marks and turns of single jobs.
-    pub tracks_jobs: bool,
     /// The [size](Self::state_bytes) of the other queues in the partition.
     pub other_bytes: usize,
     /// The progress, except for its schedule.

@@ -84,8 +84,6 @@ impl Dispatcher {
     /// false, and changes nothing, if the partition has no room for it.
     pub fn replace(&mut self, progress: Progress) -> bool {
         let successor = Self {
-            is_extended: self.is_extended,
-            tracks_jobs: self.tracks_jobs,
             other_bytes: self.other_bytes,
             wall_ms: self.wall_ms,
             ..Self::new(progress, Arc::clone(&self.settings), self.now_ms)

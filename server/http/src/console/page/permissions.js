@@ -14,7 +14,7 @@ const REFRESH_MS = 15_000;
  * @param {{ topic: string } | { group: string } | { transactional_id: string }} [resource] @returns {Permissions} */
 export function usePermissions(resource) {
     const { data, error } = useLive(`v1/permissions${resource ? `?${new URLSearchParams(resource)}` : ''}`, REFRESH_MS);
-    // An older node behind the same load balancer lacks this route. Everything is offered then.
+    // If the permissions cannot be loaded, everything is offered, and the broker decides.
     const isUnavailable = data === null && error !== null && /** @type {{ status?: number }} */ (error).status !== 401;
     const check = (/** @type {string} */ field) => (/** @type {string} */ operation) =>
         isUnavailable || data?.[field]?.includes(operation) === true;

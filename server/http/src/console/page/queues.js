@@ -6,8 +6,7 @@ import { html } from './html.js';
 import { useLive } from './live.js';
 import { href } from './route.js';
 
-/** An older node omits `oldest_ready_age_ms`, `scheduled`, `delay_ms` and `next_due_at`.
- * @typedef {{ counts: Record<string, number>, unavailable_partitions?: number }} Counted
+/** @typedef {{ counts: Record<string, number>, unavailable_partitions?: number }} Counted
  * @typedef {{ lock_ms: number, deliveries_max: number, locks_max: number, backoff_ms: number, backoff_max_ms: number,
  *     dead_letter_topic?: string, order_by_key: boolean }} Config
  * @typedef {Counted & { name: string, topics: string[], config: Config, oldest_ready_age_ms?: number | null, scheduled?: number,

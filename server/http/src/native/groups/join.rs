@@ -217,7 +217,7 @@ pub(super) async fn join(
 ) -> Result<(StatusCode, HeaderMap, Json<Member>), Error> {
     let deadline = state.deadline(query.timeout_ms)?;
     let join = principal.attach_origin(request.into_join(group.clone())?);
-    principal.authorize_subscription(&state, &join.subscription)?;
+    principal.check_subscription(&join.subscription)?;
     let unknown_topics = unknown_topics(&state, &join.subscription);
     let polls = join.delivery == Delivery::Server;
     let joined = state.broker.groups().join(join, deadline).await?;

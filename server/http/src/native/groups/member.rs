@@ -103,7 +103,7 @@ pub(super) async fn subscribe(
         let message = "nothing to change: specify topics, topic_pattern or partitions";
         Error::new(ErrorKind::InvalidRequest, message)
     })?;
-    principal.authorize_subscription(&state, &requested)?;
+    principal.check_subscription(&requested)?;
     let deadline = state.deadline(query.timeout_ms)?;
     state.broker.groups().subscribe(&group, &member, requested, deadline).await?;
     Ok(Json(principal.visible(state.broker.groups().member(&group, &member).await?)))

@@ -59,7 +59,7 @@ pub(super) fn event_id<'a>(
     let mut id = EventId::default();
     for (at, next) in positions {
         let position = id.topics.entry(at.topic.to_string()).or_default();
-        position.tag = topics.get(&at.topic).and_then(|topic| topic.tag());
+        position.tag = topics.get(&at.topic).map(|topic| topic.tag());
         position.next.insert(at.partition.0, *next);
         id.reset = id.reset.or(position.tag.and(reset));
     }

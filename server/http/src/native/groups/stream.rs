@@ -148,7 +148,7 @@ pub(super) async fn stream(
     let decoder = PageDecoder::new(query.decode, &state);
     let source = state.broker.replicas().read_source(query.rack.as_deref());
     let join = principal.attach_origin(query.into_join(group.clone())?);
-    principal.authorize_subscription(&state, &join.subscription)?;
+    principal.check_subscription(&join.subscription)?;
     let resets = join.auto_offset_reset == OffsetReset::Earliest;
     let (resume_from, topics) = resume::current_positions(&state, &principal, &last_event, resets)?;
     // A static member stays in the group after a disconnect, so that it can return to its

@@ -42,7 +42,7 @@ pub(super) struct FirstKept {
 
 /// Counts the scheduled jobs that a change would remove before their delivery time.
 ///
-/// Changes nothing. The count is 0 below feature level 6.
+/// Changes nothing.
 #[openapi_macros::operation(
     post, path = "/v1/topics/{topic}/scheduled/at-risk", tag = "queues", params(TopicPath),
     request_body = PlannedRemoval,

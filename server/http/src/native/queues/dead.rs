@@ -32,7 +32,7 @@ pub(super) struct DeadParams {
 
 /// Lists the dead records that a redrive would deliver again.
 ///
-/// Read a record from its topic, partition and offset. Requires feature level 4.
+/// Read a record from its topic, partition and offset.
 #[openapi_macros::operation(
     get, path = "/v1/queues/{queue}/dead", tag = "queues", params(QueuePath, DeadParams),
     responses((status = 200, description = "A page of dead records", body = DeadRecords))

@@ -58,7 +58,7 @@ pub(super) struct ExportParams {
 
 /// Reports whether the progress of a queue has changed, and whether it is a copy.
 ///
-/// Intended for backups and mirrors. Requires feature level 4.
+/// Intended for backups and mirrors.
 #[openapi_macros::operation(
     get, path = "/v1/queues/{queue}/progress", tag = "queues", params(QueuePath),
     responses((status = 200, description = "The available partitions", body = ProgressStatuses))
@@ -70,7 +70,6 @@ pub(super) async fn status(
 ) -> Result<Json<ProgressStatuses>, Error> {
     let queues = state.broker.queues();
     let queue = queues.get(name.as_str())?;
-    queues.require_extensions("a copy of a queue's progress")?;
     let (_, details) = queues.describe_with_details(&queue).await;
     let statuses = details.into_iter().map(|it| it.progress);
     Ok(Json(ProgressStatuses {
@@ -81,7 +80,7 @@ pub(super) async fn status(
 /// Exports the state of every record of a queue in one partition.
 ///
 /// Intended for backups and mirrors. The format is opaque, and every later release can import it.
-/// The caller also needs `Read` on the topic. Requires feature level 4.
+/// The caller also needs `Read` on the topic.
 #[openapi_macros::operation(
     get, path = "/v1/queues/{queue}/progress/{topic}/{partition}", tag = "queues",
     params(QueuePath, TopicPath, ("partition" = u32, Path, description = "The partition"), ExportParams),
@@ -113,7 +112,7 @@ pub(super) async fn export(
 ///
 /// Intended for backups and mirrors, whose partitions have the offsets of their source. Records
 /// that were locked are ready again, and those that the partition does not have yet count as
-/// unread. Requires feature level 4.
+/// unread.
 #[openapi_macros::operation(
     put, path = "/v1/queues/{queue}/progress/{topic}/{partition}", tag = "queues",
     params(QueuePath, TopicPath, ("partition" = u32, Path, description = "The partition"), ImportParams),

@@ -86,7 +86,7 @@ pub(super) struct JobResults {
 
 /// Lists the jobs that wait for their delivery time.
 ///
-/// A due job is listed until the queue takes it for delivery. Requires feature level 6.
+/// A due job is listed until the queue takes it for delivery.
 #[openapi_macros::operation(
     get, path = "/v1/queues/{queue}/scheduled", tag = "queues", params(QueuePath, ScheduledParams),
     responses((status = 200, description = "A page of jobs, the earliest first", body = ScheduledJobs))
@@ -111,7 +111,7 @@ pub(super) async fn list(
         if !queue.topics.contains_key(&topic.id) {
             return Err(recreated(&name));
         }
-        page.topic_ids.extend(topic.published_id().map(|id| (job.topic.clone(), id)));
+        page.topic_ids.insert(job.topic.clone(), topic.id);
     }
     page.jobs = jobs;
     page.next = next.map(|it| format!("{}:{}:{}:{}", it.due_at, it.topic, it.partition, it.offset));
@@ -121,7 +121,7 @@ pub(super) async fn list(
 /// Cancels scheduled jobs.
 ///
 /// No worker receives a job whose status is `cancelled`. Its record stays in the topic, and other
-/// queues deliver it. Requires feature level 6.
+/// queues deliver it.
 #[openapi_macros::operation(
     post, path = "/v1/queues/{queue}/scheduled/cancel", tag = "queues", params(QueuePath, TimeParams),
     request_body = JobSelection,
@@ -139,7 +139,7 @@ pub(super) async fn cancel(
 
 /// Makes scheduled jobs ready before their delivery time.
 ///
-/// They are not delivered again at that time. Requires feature level 6.
+/// They are not delivered again at that time.
 #[openapi_macros::operation(
     post, path = "/v1/queues/{queue}/scheduled/run", tag = "queues", params(QueuePath, TimeParams),
     request_body = JobSelection,

@@ -60,7 +60,7 @@ pub(super) async fn assign(
         return Err(Error::new(ErrorKind::IllegalState, message));
     }
     if let Some(requested) = requested {
-        principal.authorize_subscription(&state, &requested)?;
+        principal.check_subscription(&requested)?;
         let deadline = state.deadline(None)?;
         state
             .broker

@@ -11,7 +11,6 @@ use crate::state::HttpState;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
-use protocol::levels::REGISTRY_LEVEL;
 use protocol::path::segment;
 use serde::{Deserialize, Serialize};
 use server_broker::{JoinGroup, OffsetReset};
@@ -227,16 +226,6 @@ pub(super) async fn create(
     headers: HeaderMap,
     JsonBody(request): JsonBody<NewInstance>,
 ) -> Result<Response, Error> {
-    if request
-        .format
-        .as_ref()
-        .is_some_and(|it| SchemaFormat::named(&it.to_ascii_lowercase()).is_some())
-    {
-        // An older node would serve this instance in the binary format.
-        let supported =
-            state.broker.cluster().metadata().require_level(REGISTRY_LEVEL, "this format");
-        supported.map_err(|message| Error::new(ErrorKind::InvalidConsumer, message))?;
-    }
     let join = principal.attach_origin(request.into_join(path)?);
     let group = join.group.clone();
     let joined = state.broker.groups().join(join, state.deadline(None)?).await?;

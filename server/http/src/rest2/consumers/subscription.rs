@@ -60,7 +60,7 @@ pub(super) async fn subscribe(
         let message = "no subscription: specify topics or topic_pattern";
         Error::new(ErrorKind::InvalidRequest, message)
     })?;
-    principal.authorize_subscription(&state, &requested)?;
+    principal.check_subscription(&requested)?;
     let current = state.broker.groups().member(&group, &member).await.map_err(v2_error)?;
     if !current.manual.is_empty() {
         let message = format!(

@@ -12,7 +12,6 @@ use crate::errors;
 use crate::state::Client;
 use protocol::kafka::consumer_group_heartbeat::{Assignment, Request, Response, TopicPartitions};
 use protocol::kafka::{ErrorCode, Nullable};
-use protocol::levels::PATTERN_SUBSCRIPTIONS_LEVEL;
 use protocol::{Assignor, TopicName, TopicPartition};
 use server_broker::{FIRST_EPOCH, Heartbeat, Identity, JoinGroup, OffsetReset};
 use server_core::coordinator::limits::TIMEOUT_MS_MIN;
@@ -275,8 +274,7 @@ fn updated_subscription(
     if names.is_none() && pattern.is_none() {
         return Ok(None);
     }
-    let supports_both = client.broker().cluster().metadata().has_level(PATTERN_SUBSCRIPTIONS_LEVEL);
-    let current = (supports_both && request.member_epoch > 0)
+    let current = (request.member_epoch > 0)
         .then(|| client.broker().groups().local_subscription(group, &request.member_id))
         .flatten();
     let names: BTreeSet<TopicName> = match names {
@@ -292,12 +290,7 @@ fn updated_subscription(
     Ok(Some(match pattern.filter(|pattern| !pattern.is_empty()) {
         None => Subscription::Topics(names),
         Some(pattern) if names.is_empty() => Subscription::Pattern(compile(pattern)?),
-        Some(pattern) if supports_both => Subscription::TopicsAndPattern(names, compile(pattern)?),
-        Some(pattern) => {
-            // The dot is the only character of a topic name that has a meaning in a pattern.
-            let names = names.iter().map(|name| format!("|{}", name.as_str().replace('.', r"\.")));
-            Subscription::Pattern(compile(&format!("(?:{pattern}){}", names.collect::<String>()))?)
-        }
+        Some(pattern) => Subscription::TopicsAndPattern(names, compile(pattern)?),
     }))
 }
 

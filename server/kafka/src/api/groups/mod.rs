@@ -12,10 +12,6 @@ use protocol::kafka::ErrorCode;
 use protocol::kafka::find_coordinator::{Coordinator, Request, Response};
 use server_core::security::Operation;
 
-/// The explanation for clients of a cluster whose feature level has no transactions.
-const TRANSACTIONS_DISABLED: &str =
-    "transactions need feature level 2; upgrade all nodes, then run `ottla cluster finalize`";
-
 /// The coordinator key types in the Kafka protocol: consumer groups, transactional ids and share
 /// group state.
 const KEY_TYPE_GROUP: i8 = 0;
@@ -61,13 +57,10 @@ async fn coordinator_address(
             let name = name.map_err(|error| (error, None))?;
             client.broker().groups().find_coordinator(&name).await
         }
-        KEY_TYPE_TRANSACTION if transactions.is_enabled() => {
+        KEY_TYPE_TRANSACTION => {
             let id = client.authorize_transactional_id(key, Operation::Describe);
             let id = id.map_err(|error| (error, None))?;
             transactions.find_coordinator(&id).await
-        }
-        KEY_TYPE_TRANSACTION => {
-            return Err((client.no_transactions_code(), Some(TRANSACTIONS_DISABLED.to_owned())));
         }
         KEY_TYPE_SHARE => {
             let message = "partition leaders keep the state of share groups".to_owned();

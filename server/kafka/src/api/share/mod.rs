@@ -33,24 +33,15 @@ const EDIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The error code and message of a failed request, or of a part of one.
 type ShareError = (ErrorCode, String);
 
-/// Checks that the client may perform `operation` on a share group, and that the cluster has share
-/// groups.
+/// Checks that the client may perform `operation` on a share group.
 pub(crate) fn authorize(
     client: &Client,
     name: &str,
     operation: Operation,
 ) -> Result<GroupName, ShareError> {
-    let group = client.authorize_group(name, operation).map_err(|code| {
+    client.authorize_group(name, operation).map_err(|code| {
         (code, format!("invalid or unauthorized group {:?}", format!("{name:.60}")))
-    })?;
-    let cluster = client.broker().cluster();
-    // The error is fatal to clients, so a node that may not know the feature level yet must not
-    // return it.
-    if cluster.check_caught_up().is_ok() {
-        let enabled = cluster.metadata().require_queues();
-        enabled.map_err(|error| (ErrorCode::UNSUPPORTED_VERSION, error.message))?;
-    }
-    Ok(group)
+    })
 }
 
 /// Runs `work` with the share groups and the session time of a group's coordinator, which must be

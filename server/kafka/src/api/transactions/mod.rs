@@ -21,9 +21,6 @@ const fn protocol_of(version: i16, second_protocol_since: i16) -> Protocol {
 /// Checks that the client may act as the producer of a transactional id, and returns the validated
 /// id.
 fn authorize_producer(client: &Client, id: &str) -> Result<TransactionalId, ErrorCode> {
-    if !client.broker().transactions().is_enabled() {
-        return Err(client.no_transactions_code());
-    }
     let id = client.authorize_transactional_id(id, Operation::Write)?;
     // A client that took over an internal id would fence the HTTP requests that use it.
     if id.is_internal() { Err(ErrorCode::INVALID_REQUEST) } else { Ok(id) }

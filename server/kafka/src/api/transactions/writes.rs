@@ -19,9 +19,6 @@ pub(crate) fn authorize(
     id: &str,
     acks: Acks,
 ) -> Result<TransactionalId, ErrorCode> {
-    if !client.broker().transactions().is_enabled() {
-        return Err(ErrorCode::INVALID_REQUEST);
-    }
     let id = authorize_producer(client, id)?;
     if matches!(acks, Acks::Quorum) { Ok(id) } else { Err(ErrorCode::INVALID_REQUIRED_ACKS) }
 }

@@ -9,9 +9,9 @@ const REQUESTS_MAX = 40;
  * @typedef {{ partition: number, first: number, last: number, start: number, end: number, records: Record[] }} Range
  *     `records` holds all records from `start` to `end`, in offset order. The readable offsets are `first` to `last`. */
 
-/** Returns the offset at which committed reads of a partition end. An older node reports only the high watermark.
- * @param {{ last_stable_offset?: number, high_watermark: number }} partition @returns {number} */
-export const stableEnd = (partition) => partition.last_stable_offset ?? partition.high_watermark;
+/** Returns the offset at which committed reads of a partition end.
+ * @param {{ last_stable_offset: number }} partition @returns {number} */
+export const stableEnd = (partition) => partition.last_stable_offset;
 
 /** Reads up to `each` records per partition, and returns a lookup of each partition's records and next offset.
  * @param {Fetch} fetch @param {[number, number][]} offsets pairs of partition and offset @param {number} each

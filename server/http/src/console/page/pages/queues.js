@@ -155,15 +155,11 @@ function Detail({ name, query }) {
         return `${plural(redriven, 'record')} will be delivered again.`;
     };
     const deadRecords = (/** @type {Queue} */ of) => {
-        // A node that does not report `delay_ms` also lacks the route for dead records.
-        if (of.delay_ms === undefined) return hasDead && html`<p class="faint">This broker’s version cannot list dead records.</p>`;
         if (!may.group('read')) return hasDead && may.isLoaded && html`<p class="faint">Listing the dead records requires Read on the queue and its topics.</p>`;
         return html`<${DeadRecords} queue=${name} total=${of.counts.dead} from=${query.get('dead') ?? ''} changed=${live.reload} />`;
     };
     const scheduledJobs = (/** @type {Queue} */ of) => {
         const hasJobs = Boolean(of.scheduled || of.next_due_at);
-        // A node that does not report `next_due_at` also lacks the routes for scheduled jobs.
-        if (of.next_due_at === undefined) return hasJobs && html`<p class="faint">This broker’s version cannot list scheduled jobs.</p>`;
         if (!may.group('read')) return hasJobs && may.isLoaded && html`<p class="faint">Listing the scheduled jobs requires Read on the queue and its topics.</p>`;
         return html`<${ScheduledJobs} queue=${name} hasJobs=${hasJobs} query=${query} changed=${live.reload} />`;
     };

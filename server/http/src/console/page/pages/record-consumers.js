@@ -68,9 +68,8 @@ export function RecordConsumers({ topic, partition, offset }) {
     /** @type {import('../live.js').Live<Consumers>} */
     const { data, error } = useLive(`v1/topics/${path(topic.name, 'partitions', partition)}/consumers?${query}`, REFRESH_MS);
     const hasFilter = name !== null || (data !== null && data.groups.length + data.queues.length > UNFILTERED_MAX);
-    const reason = error?.message.startsWith('no route') ? 'this node runs an older release' : error?.message;
     return html`<div class="consumers">
         ${hasFilter && html`<${Field} label="Name contains" value=${name ?? ''} set=${setName} />`}
-        ${error ? html`<p class="warn">Unknown: ${reason}</p>` : data ? html`<${List} ...${data} />` : html`<p class="faint">Loading …</p>`}
+        ${error ? html`<p class="warn">Unknown: ${error.message}</p>` : data ? html`<${List} ...${data} />` : html`<p class="faint">Loading …</p>`}
     </div>`;
 }

@@ -68,7 +68,7 @@ export function ScheduledJobs({ queue, hasJobs, query, changed }) {
         if (jobs.length > 0) {
             return html`<${Failure} error=${live.error} /><${Table} label="Scheduled jobs" columns=${columns} rows=${jobs} keyOf=${position} />`;
         }
-        // A missing permission or a lower feature level is no fault of the queue.
+        // A missing permission is no fault of the queue.
         const isRefused = (/** @type {{ status?: number } | null} */ (live.error)?.status ?? 500) < 500;
         if (isRefused) return html`<p class="faint">The scheduled jobs cannot be listed: ${live.error?.message}</p>`;
         const none = key !== '' && from === '' ? 'No scheduled job has this key.' : 'There are no more scheduled jobs.';

@@ -85,10 +85,6 @@ export function SearchForm({ query, isActive, onSubmit, children }) {
     </form>`;
 }
 
-/** @param {Error} error @returns {Error} */
-const explain = (error) =>
-    error.message.includes('unknown field `ignore_case`') ? new Error('This node runs an older release, which cannot ignore case.') : error;
-
 /** Runs the search in the address, and shows its progress and results. */
 export default function Search({ topic, query, mayProduce }) {
     const [records, setRecords] = useState(/** @type {any[]} */ ([]));
@@ -135,7 +131,7 @@ export default function Search({ topic, query, mayProduce }) {
         const mine = new AbortController();
         running.current = mine;
         setState({ busy: true, error: null });
-        const error = await retrying(() => scan(mine.signal), mine.signal).then(() => null, explain);
+        const error = await retrying(() => scan(mine.signal), mine.signal).then(() => null, (failure) => failure);
         if (running.current === mine) setState({ busy: false, error: mine.signal.aborted ? null : error });
     };
     useEffect(() => {
