@@ -14,7 +14,7 @@ pub(super) const INLINE_DECODE_BYTES_MAX: usize = 256 << 10;
 /// large batch delays no others on a small machine.
 const VALIDATIONS_MIN: usize = 4;
 /// One permit per core. The memory of decompression has its own budget.
-pub(super) static DECOMPRESSION_PERMITS: LazyLock<Semaphore> =
+static PERMITS: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(cores().max(VALIDATIONS_MIN)));
 
 /// Calls `visit` with the index of each record and the record, until it fails. `name` names the
@@ -38,8 +38,15 @@ pub(super) async fn visit_records(
     if is_plain {
         return visit_all();
     }
-    let _permit = DECOMPRESSION_PERMITS.acquire().await.expect("the semaphore is never closed");
-    blocking(visit_all).await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
+    decode_on_thread(visit_all).await?
+}
+
+/// Runs `work`, which decodes a large or compressed batch, on a blocking thread.
+pub(super) async fn decode_on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Error> {
+    let _permit = PERMITS.acquire().await.expect("the semaphore is never closed");
+    blocking(work).await.map_err(|error| Error::new(ErrorKind::Internal, error))
 }
 
 pub(super) fn invalid_batch(name: &str, error: &BatchError) -> Error {

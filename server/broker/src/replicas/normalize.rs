@@ -14,9 +14,7 @@
 //! too.
 
 use super::Replicas;
-use super::decoding::{
-    DECOMPRESSION_PERMITS, INLINE_DECODE_BYTES_MAX, invalid_batch, visit_records,
-};
+use super::decoding::{INLINE_DECODE_BYTES_MAX, decode_on_thread, invalid_batch, visit_records};
 use bytes::Bytes;
 use memchr::memmem::Finder;
 use protocol::batch::DELIVER_AT_HEADER;
@@ -28,7 +26,6 @@ use server_core::memory::decompression;
 use server_core::metadata::settings::{TimestampBounds, TimestampType};
 use server_core::metadata::{Settings, Topic};
 use server_core::queue::DeliveryTimeBounds;
-use server_core::tasks::blocking;
 use std::sync::LazyLock;
 
 /// The maximum number of invalid records that a response reports for one batch.
@@ -97,9 +94,8 @@ pub(super) async fn validate_batch(
         }
     }
 
-    let _permit = DECOMPRESSION_PERMITS.acquire().await.expect("the semaphore is never closed");
     let name = name.to_owned();
-    let validation = blocking(move || {
+    let validation = decode_on_thread(move || {
         let batch = check(bytes).and_then(|batch| match batch.compression() {
             Compression::None => Ok(batch),
             Compression::Gzip | Compression::Snappy | Compression::Lz4 | Compression::Zstd => {
@@ -110,7 +106,7 @@ pub(super) async fn validate_batch(
         });
         batch.map_err(|error| invalid_batch(&name, &error))
     });
-    validation.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
+    validation.await?
 }
 
 /// Validates batches of another log, including each of their records, and strips their producer
@@ -120,9 +116,8 @@ pub(super) async fn validate_copies(
     batches: Vec<RecordBatch>,
     check: fn(RecordBatch, usize) -> Result<RecordBatch, BatchError>,
 ) -> Result<Vec<RecordBatch>, Error> {
-    let _permit = DECOMPRESSION_PERMITS.acquire().await.expect("the semaphore is never closed");
     let name = name.to_owned();
-    let validated = blocking(move || {
+    let validated = decode_on_thread(move || {
         let validated = batches.iter().map(|batch| {
             decompression::run(batch, DECOMPRESSED_BATCH_BYTES_MAX, |limit| {
                 check(batch.clone(), limit)
@@ -130,7 +125,7 @@ pub(super) async fn validate_copies(
         });
         validated.collect::<Result<_, _>>().map_err(|error| invalid_batch(&name, &error))
     });
-    validated.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
+    validated.await?
 }
 
 /// Checks a batch against the topic's settings, and returns it as it will be appended to partition
@@ -154,9 +149,8 @@ pub(super) async fn normalize_batch(
         conform(name, batch, required)?
     } else {
         let name = name.to_owned();
-        let _permit = DECOMPRESSION_PERMITS.acquire().await.expect("the semaphore is never closed");
-        let conforming = blocking(move || conform(&name, batch, required));
-        conforming.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))??
+        let conforming = decode_on_thread(move || conform(&name, batch, required));
+        conforming.await??
     };
     Ok(match settings.timestamp_type() {
         TimestampType::CreateTime => batch,
@@ -220,8 +214,7 @@ impl Replicas {
         );
         let name = self.router.name_of(group);
         let mut schema_ids = self.schema_id_check(group, self.cached_catalog());
-        let _permit = DECOMPRESSION_PERMITS.acquire().await.expect("the semaphore is never closed");
-        let invalid = blocking(move || {
+        let invalid = decode_on_thread(move || {
             let Ok(records) = decompression::decode(&batch) else { return Vec::new() };
             let numbered = records.iter().map_while(Result::ok).enumerate();
             numbered
