@@ -1,14 +1,8 @@
-//! The parts that all charts share: the SVG element, the axes, fault bands and cumulative
-//! distributions.
-//!
-//! `plotters` draws the charts and escapes their text. It cannot write accessible names or
-//! tooltips, so [`svg`] nests its output in an element that adds them.
+//! The parts that the charts of a run share: the axes, fault bands and cumulative distributions.
 
-use std::io;
 use std::ops::Range;
 
-use maud::{Markup, PreEscaped, html};
-use plotters::coord::Shift;
+use ::chart::{Area, Chart, DrawResult, Tooltip, decimal};
 use plotters::coord::ranged1d::{AsRangedCoord, ValueFormatter};
 use plotters::coord::types::RangedCoordf64;
 use plotters::prelude::*;
@@ -27,47 +21,8 @@ const X_LABELS_HEIGHT: u32 = 22;
 /// The minimum width of an interval in pixels, so that an instantaneous fault is visible.
 const INTERVAL_WIDTH_MIN: i32 = 2;
 
-pub(super) type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
-pub(super) type Chart<'a, X, Y> = ChartContext<'a, SVGBackend<'a>, Cartesian2d<X, Y>>;
 /// A chart whose x axis is in seconds.
 pub(super) type TimeChart<'a, Y> = Chart<'a, RangedCoordf64, Y>;
-pub(super) type DrawResult<T> = Result<T, DrawingAreaErrorKind<io::Error>>;
-
-/// Text that appears while the pointer is over a rectangle of a chart.
-pub(super) struct Tooltip {
-    top_left: (i32, i32),
-    bottom_right: (i32, i32),
-    text: String,
-}
-
-/// Renders a chart as an SVG element with the accessible name `label`. Where the tooltips that
-/// `draw` returns overlap, the last one is shown.
-pub(super) fn svg(
-    label: &str,
-    width: u32,
-    height: u32,
-    stylesheet: Option<&'static str>,
-    draw: impl FnOnce(&Area<'_>) -> DrawResult<Vec<Tooltip>>,
-) -> Markup {
-    let mut drawing = String::new();
-    // Dropping the drawing area closes the document.
-    let tooltips =
-        draw(&SVGBackend::with_string(&mut drawing, (width, height)).into_drawing_area())
-            .expect("drawing into a string cannot fail");
-    html! {
-        svg.chart xmlns="http://www.w3.org/2000/svg" viewBox={ "0 0 " (width) " " (height) }
-            role="img" aria-label=(label)
-        {
-            @if let Some(stylesheet) = stylesheet { style { (PreEscaped(stylesheet)) } }
-            (PreEscaped(drawing))
-            @for Tooltip { top_left: (left, top), bottom_right: (right, bottom), text } in tooltips {
-                rect x=(left) y=(top) width=(right - left) height=(bottom - top) fill-opacity="0" {
-                    title { (text) }
-                }
-            }
-        }
-    }
-}
 
 /// Returns the style of all text in a chart.
 pub(super) fn text_style() -> TextStyle<'static> {
@@ -174,11 +129,6 @@ pub(super) fn draw_distribution<X: Ranged, Y: Ranged<ValueType = usize>>(
     let corners = |(x, y)| [(x, std::mem::replace(&mut level, y)), (x, y)];
     let path: Vec<(i32, i32)> = steps.into_iter().flat_map(corners).collect();
     chart.plotting_area().use_screen_coord().draw(&PathElement::new(path, colour.stroke_width(2)))
-}
-
-/// Formats a number with at most four decimals and without trailing zeros.
-pub(super) fn decimal(value: f64) -> String {
-    format!("{value:.4}").trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
 /// Formats a value on the y axis of a cumulative distribution.

@@ -1,12 +1,13 @@
 //! The throughput, latency and failover charts of a run.
 
+use ::chart::{decimal, svg};
 use maud::Markup;
 use plotters::prelude::*;
 
 use super::availability::{FaultInterval, seconds};
 use super::canvas::{
-    BASIS_POINTS, MARGINS_HEIGHT, WIDTH, decimal, draw_distribution, draw_faults, duration_label,
-    percent_label, svg, time_chart,
+    BASIS_POINTS, MARGINS_HEIGHT, WIDTH, draw_distribution, draw_faults, duration_label,
+    percent_label, time_chart,
 };
 use super::failover::Failover;
 use super::palette;

@@ -6,8 +6,7 @@ use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 use super::canvas::{
-    Area, BASIS_POINTS, DrawResult, draw_axes, draw_distribution, duration_label, percent_label,
-    svg, text_style,
+    BASIS_POINTS, draw_axes, draw_distribution, duration_label, percent_label, text_style,
 };
 use super::{FailoverStats, palette, replace_control_characters};
 use crate::soak::{Entry, Intensity};

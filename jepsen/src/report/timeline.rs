@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use ::chart::svg;
 use maud::Markup;
 use plotters::prelude::*;
 
 use super::availability::{FaultInterval, Gap, seconds};
-use super::canvas::{MARGINS_HEIGHT, WIDTH, draw_faults, draw_interval, svg, time_chart};
+use super::canvas::{MARGINS_HEIGHT, WIDTH, draw_faults, draw_interval, time_chart};
 use super::palette;
 use crate::history::Key;
 use crate::index::Index;

@@ -1,16 +1,13 @@
 //! Line charts and bar charts, drawn with `plotters` as inline SVG.
 //!
-//! `plotters` escapes the text that it draws, but cannot write accessible names or tooltips.
-//! [`figure`] nests its output in an element that adds them. The page's stylesheet sets the text
-//! colour, so that charts follow dark mode.
+//! The page's stylesheet sets the text colour, so that charts follow dark mode.
 
 use crate::cli::size::to_f64;
-use maud::{Markup, PreEscaped, Render, html};
-use plotters::coord::Shift;
+use ::chart::{Area, DrawResult, Tooltip, decimal, svg};
+use maud::{Markup, Render, html};
 use plotters::coord::ranged1d::{AsRangedCoord, ValueFormatter};
 use plotters::coord::types::RangedCoordf64;
 use plotters::prelude::*;
-use std::io;
 use std::ops::Range;
 
 const WIDTH: u32 = 960;
@@ -35,9 +32,7 @@ pub(super) const COLOURS: [RGBColor; 4] = [
     RGBColor(0xd6, 0x45, 0x50),
 ];
 
-type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
-type Chart<'a, Y> = ChartContext<'a, SVGBackend<'a>, Cartesian2d<RangedCoordf64, Y>>;
-type DrawResult<T> = Result<T, DrawingAreaErrorKind<io::Error>>;
+type Chart<'a, Y> = ::chart::Chart<'a, RangedCoordf64, Y>;
 
 /// A line chart whose lines share the same axes. It renders nothing if it has no finite point.
 pub(super) struct LineChart<'a> {
@@ -82,13 +77,6 @@ pub(super) struct BarChart<'a> {
     pub(super) title: &'a str,
     pub(super) unit: &'a str,
     pub(super) groups: &'a [(&'a str, &'a [f64])],
-}
-
-/// Text that appears while the pointer is over a rectangle of a chart.
-struct Tooltip {
-    top_left: (i32, i32),
-    bottom_right: (i32, i32),
-    text: String,
 }
 
 impl XAxis {
@@ -174,11 +162,6 @@ fn figure(
     legend: &[(&str, RGBColor)],
     draw: impl FnOnce(&Area<'_>) -> DrawResult<Vec<Tooltip>>,
 ) -> Markup {
-    let mut drawing = String::new();
-    // Dropping the drawing area closes the document.
-    let tooltips =
-        draw(&SVGBackend::with_string(&mut drawing, (WIDTH, HEIGHT)).into_drawing_area())
-            .expect("drawing into a string cannot fail");
     html! {
         h2 { (title) }
         p.legend {
@@ -186,14 +169,7 @@ fn figure(
                 span { i style={ "background: rgb(" (red) "," (green) "," (blue) ")" } {} (name) }
             }
         }
-        svg.chart viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } role="img" aria-label=(title) {
-            (PreEscaped(drawing))
-            @for Tooltip { top_left: (left, top), bottom_right: (right, bottom), text } in tooltips {
-                rect x=(left) y=(top) width=(right - left) height=(bottom - top) fill-opacity="0" {
-                    title { (text) }
-                }
-            }
-        }
+        (svg(title, WIDTH, HEIGHT, None, draw))
     }
 }
 
@@ -277,11 +253,6 @@ fn compact(value: f64) -> String {
         1e3.. => format!("{}k", decimal(value / 1e3)),
         _ => decimal(value),
     }
-}
-
-/// Formats a number with at most four decimals and without trailing zeros.
-fn decimal(value: f64) -> String {
-    format!("{value:.4}").trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
 /// Returns at most `POINTS_MAX` of the plottable points, keeping the largest of each group of
