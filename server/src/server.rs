@@ -227,7 +227,6 @@ impl Server {
             match server.broker.cluster().ready() {
                 Ok(()) => return Ok(server),
                 Err(reasons) if Instant::now() >= deadline => {
-                    let reasons: Vec<_> = reasons.iter().map(ToString::to_string).collect();
                     return Err(io::Error::new(io::ErrorKind::TimedOut, reasons.join("; ")));
                 }
                 Err(_) => {}

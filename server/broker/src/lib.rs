@@ -65,7 +65,7 @@ pub use access::{Principal, is_secure_url};
 pub use cluster::BLOCKING_AGE_MS;
 pub use cluster::{
     Cluster, ClusterBootstrap, Created, LedPartition, MetadataQuorum, MoveRequest, NewTopic,
-    PartitionMove, ReplicaAssignment, Unready,
+    PartitionMove, ReplicaAssignment, Unready, UnreadyPart,
 };
 pub use cluster::{MetadataRecovery, MetadataReport, check_rejoin, rejoin_metadata, unknown_logs};
 pub use cluster::{QUEUE_TOPICS_MAX, REPLICATION_FACTORS, record_recovery};

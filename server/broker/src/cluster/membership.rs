@@ -1,7 +1,6 @@
 //! Cluster membership. Every node registers itself. The controller bootstraps the cluster, adds new
 //! brokers to the metadata group, and increases the number of voters as the cluster grows.
 
-use super::status::pluralize;
 use super::{Cluster, GetStatus, NodeStartupOptions, Register};
 use crate::planner::voters::{VoterSuitability, choose_voters, widening_swap};
 use crate::routing::NotServed;
@@ -351,33 +350,40 @@ fn is_permanent(error: &Error) -> bool {
     error.kind == ErrorKind::InvalidRequest
 }
 
-/// A reason why this node is not ready to serve. A `String` describes the particular case.
+/// One reason why a node is not ready. It borrows as its sentence, so a list of them can be joined.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Unready {
-    #[error("{0}")]
-    Halted(String),
-    #[error("this node has not joined a cluster yet")]
-    NotJoined,
-    #[error("{0}")]
-    NoController(String),
-    #[error("{NOT_CAUGHT_UP}")]
-    StaleMetadata,
-    #[error("{}", .0.message)]
-    BelowFloor(Error),
-    #[error("{0}")]
-    OpeningReplicas(String),
-    #[error("{name} is stopped: {reason}")]
-    ReplicaStopped { name: String, reason: String },
-    #[error("{name} is damaged on this node: {reason}")]
-    ReplicaDamaged { name: String, reason: String },
-    #[error("this node has {} that must still catch up", pluralize(*.0, "replica", "replicas"))]
-    ReplicasBehind(usize),
-    #[error("{0}")]
-    Impaired(String),
-    #[error("disk failure: {0}")]
-    DiskFailed(String),
-    #[error("shutting down")]
-    ShuttingDown,
+#[error("{sentence}")]
+pub struct Unready {
+    /// The part of the node that is not ready.
+    pub part: UnreadyPart,
+    sentence: String,
+}
+
+/// The subject of an [`Unready`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UnreadyPart {
+    /// The node has halted, is impaired or is shutting down.
+    Process,
+    /// The node lacks a cluster, a controller, current metadata or the lowest feature level.
+    Cluster,
+    /// Replicas are still opening or catching up.
+    StartingReplicas,
+    /// A replica is stopped or damaged.
+    FailedReplica,
+    /// The disk has failed.
+    Disk,
+}
+
+impl Unready {
+    pub(super) fn new(part: UnreadyPart, sentence: String) -> Self {
+        Self { part, sentence }
+    }
+}
+
+impl std::borrow::Borrow<str> for Unready {
+    fn borrow(&self) -> &str {
+        &self.sentence
+    }
 }
 
 impl Cluster {
@@ -385,45 +391,43 @@ impl Cluster {
     /// replicas are open and its disk is writable. Otherwise returns the reasons, one sentence
     /// each.
     pub fn ready(&self) -> Result<(), Vec<Unready>> {
-        let reasons = self.unready_reasons();
-        if reasons.is_empty() { Ok(()) } else { Err(reasons) }
-    }
-
-    fn unready_reasons(&self) -> Vec<Unready> {
         let image = self.image();
-        let mut reasons = Vec::from_iter(self.membership.halt.get().cloned().map(Unready::Halted));
+        let mut reasons = Vec::new();
+        let mut add = |part, sentence: Option<String>| {
+            reasons.extend(sentence.map(|sentence| Unready::new(part, sentence)));
+        };
+        add(UnreadyPart::Process, self.membership.halt.get().cloned());
         // A broker of a new cluster can register before the cluster has its id.
         if image.broker(self.router.id()).is_none() || image.cluster().is_nil() {
-            reasons.push(Unready::NotJoined);
+            add(UnreadyPart::Cluster, Some("this node has not joined a cluster yet".to_owned()));
         }
+        let is_caught_up = *self.membership.caught_up.borrow();
         if self.controller().is_none() {
-            reasons.push(Unready::NoController(self.describe_quorum_loss(&image)));
-        } else if !*self.membership.caught_up.borrow() {
-            reasons.push(Unready::StaleMetadata);
+            add(UnreadyPart::Cluster, Some(self.describe_quorum_loss(&image)));
+        } else if !is_caught_up {
+            add(UnreadyPart::Cluster, Some(NOT_CAUGHT_UP.to_owned()));
         }
         match image.check_floor() {
-            Err(error) if *self.membership.caught_up.borrow() => {
-                reasons.push(Unready::BelowFloor(error));
-            }
-            _ => {
-                let backlog = self.replicas.reconciliation_backlog(&image);
-                reasons.extend(backlog.map(Unready::OpeningReplicas));
-            }
+            Err(error) if is_caught_up => add(UnreadyPart::Cluster, Some(error.message)),
+            _ => add(UnreadyPart::StartingReplicas, self.replicas.reconciliation_backlog(&image)),
         }
-        for (group, reason) in self.router.node().broken() {
-            reasons.push(Unready::ReplicaStopped { name: image.name_of(group), reason });
+        let node = self.router.node();
+        for (group, reason) in node.broken() {
+            let sentence = format!("{} is stopped: {reason}", image.name_of(group));
+            add(UnreadyPart::FailedReplica, Some(sentence));
         }
-        for (group, reason) in self.router.node().damaged() {
-            reasons.push(Unready::ReplicaDamaged { name: image.name_of(group), reason });
+        for (group, reason) in node.damaged() {
+            let sentence = format!("{} is damaged on this node: {reason}", image.name_of(group));
+            add(UnreadyPart::FailedReplica, Some(sentence));
         }
-        reasons.extend(self.describe_impairment().map(Unready::Impaired));
+        add(UnreadyPart::Process, self.describe_impairment());
         // A full disk does not make the node unready, because it must serve the requests that free
         // space.
-        reasons
-            .extend(self.replicas.store().failure().map(|(_, reason)| Unready::DiskFailed(reason)));
+        let failure = self.replicas.store().failure();
+        add(UnreadyPart::Disk, failure.map(|(_, reason)| format!("disk failure: {reason}")));
         if self.membership.stopping.is_cancelled() {
-            reasons.push(Unready::ShuttingDown);
+            add(UnreadyPart::Process, Some("shutting down".to_owned()));
         }
-        reasons
+        if reasons.is_empty() { Ok(()) } else { Err(reasons) }
     }
 }

@@ -96,7 +96,7 @@ pub(super) use differences::{
 pub(super) use floor::RollCall;
 pub(super) use halt::{GetForks, check_not_halted};
 pub(super) use in_sync::GetInSync;
-pub use membership::Unready;
+pub use membership::{Unready, UnreadyPart};
 pub(super) use mismatches::GetSharedSettings;
 pub use queue_plans::QUEUE_TOPICS_MAX;
 pub(super) use queue_plans::{QUEUE_PARTITIONS_MAX, QUEUES_MAX, QueueChange, QueueOffsets};

@@ -8,8 +8,9 @@
 //! - A node that is asked to stop can first wait until the others have a quorum without it.
 
 use super::Cluster;
-use super::membership::Unready;
+use super::membership::{Unready, UnreadyPart};
 use super::safety::{CATCH_UP_INTERVAL, CATCH_UP_TIMEOUT, last_entry};
+use super::status::pluralize;
 use raft::{GroupId, NodeId};
 use server_core::tasks::boxed;
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,7 +55,11 @@ impl Cluster {
                 is_complete.store(true, Ordering::Relaxed);
                 Ok(())
             }
-            count => Err(vec![Unready::ReplicasBehind(count)]),
+            count => {
+                let replicas = pluralize(count, "replica", "replicas");
+                let sentence = format!("this node has {replicas} that must still catch up");
+                Err(vec![Unready::new(UnreadyPart::StartingReplicas, sentence)])
+            }
         }
     }
 

@@ -36,8 +36,8 @@ use raft::transport::Network;
 use rand::rngs::StdRng;
 use rand::seq::{IteratorRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
-use server_broker::Unready;
 use server_broker::{BLOCKING_AGE_MS, Broker, Created, MoveRequest, NewTopic, PartitionMove};
+use server_broker::{Unready, UnreadyPart};
 use server_core::config::FEATURE_LEVEL;
 use server_core::security::folder::ClusterFolder;
 use simulation::{
@@ -420,9 +420,7 @@ impl Cluster {
             }
             let Some(process) = &self.members[&node].process else { continue };
             let reasons = process.server.broker().cluster().ready().err().unwrap_or_default();
-            let is_stopped = |reason: &Unready| {
-                matches!(reason, Unready::ReplicaStopped { .. } | Unready::ReplicaDamaged { .. })
-            };
+            let is_stopped = |reason: &Unready| reason.part == UnreadyPart::FailedReplica;
             let Some(stop_reason) = reasons.iter().find(|reason| is_stopped(reason)) else {
                 self.stopped.remove(&node);
                 continue;
