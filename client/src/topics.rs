@@ -3,9 +3,7 @@
 use super::call::server_timeout;
 use super::{Call, CallKind, Client, Error, Isolation};
 use bytes::Bytes;
-use protocol::api::{
-    BrokerView, ClusterView, HealthProblemKind, HealthReport, SettingView, TopicSummary, TopicView,
-};
+use protocol::api::{BrokerView, ClusterView, HealthReport, SettingView, TopicSummary, TopicView};
 use protocol::{PartitionId, TopicName};
 use reqwest::Method;
 use serde::{Deserialize, Serialize};

@@ -179,7 +179,7 @@ async fn offset_ranges(
         let held = held_back::from_offsets(&at, offsets).filter(|_| is_limited);
         Ok::<_, Error>(((partition, start.max(log.start)..end.min(log.end)), held))
     };
-    Ok(stream::iter(partitions).map(look_up).as_completed(LOOKUPS_MAX).try_collect().await?)
+    Ok(stream::iter(partitions).map(look_up).in_any_order(LOOKUPS_MAX).try_collect().await?)
 }
 
 #[cfg(test)]

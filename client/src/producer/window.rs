@@ -340,7 +340,7 @@ mod tests {
         }
 
         fn respond(&mut self, number: u64, response: Result<u64, Error>) -> Option<FinalResult> {
-            self.window.on_response(number, response, self.now).map(|completed| completed.result)
+            Some(self.window.on_response(number, response, self.now)?.result)
         }
 
         /// Advances the clock past the backoff and returns the number, epoch and sequence of the

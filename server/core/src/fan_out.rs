@@ -47,7 +47,7 @@ where
     }
 
     /// Yields each output once it is ready, as `StreamExt::buffer_unordered` does.
-    fn as_completed(self, limit: usize) -> Outputs<'a, T> {
+    fn in_any_order(self, limit: usize) -> Outputs<'a, T> {
         Outputs(buffer_unordered(Box::pin(self.map(erase)), limit), PhantomData)
     }
 }
@@ -122,8 +122,8 @@ mod tests {
         for (outputs, order, seconds) in [
             (waits().in_order(1), SECONDS, 7),
             (waits().in_order(2), SECONDS, 6),
-            (waits().as_completed(1), SECONDS, 7),
-            (waits().as_completed(2), [1, 2, 4], 4),
+            (waits().in_any_order(1), SECONDS, 7),
+            (waits().in_any_order(2), [1, 2, 4], 4),
         ] {
             let start = Instant::now();
             assert_eq!(outputs.collect::<Vec<_>>().await, order);

@@ -118,7 +118,7 @@ async fn open_idle(target: &Target, broker: &str, count: u32) -> io::Result<Vec<
         let (_response, reusable) = connection.exchange(&request).await?;
         reusable.ok_or_else(|| io::ErrorKind::ConnectionAborted.into())
     };
-    stream::iter(0..count).map(connect).as_completed(CONNECT_CONCURRENCY).try_collect().await
+    stream::iter(0..count).map(connect).in_any_order(CONNECT_CONCURRENCY).try_collect().await
 }
 
 /// Runs the producers for the configured duration while opening `connections` new connections per

@@ -1,10 +1,6 @@
 //! The flags of `ottla produce` that keep queues from delivering records before a time.
 
 use crate::cli::duration;
-use crate::cli::exit::Exit;
-use crate::cli::failure::Failure;
-use client::Client;
-use protocol::levels::FLOOR_LEVEL;
 use protocol::timestamp;
 use std::time::Duration;
 

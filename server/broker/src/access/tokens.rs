@@ -103,6 +103,6 @@ impl Access {
     ) -> Result<(), Error> {
         let changes = stream::iter(changes)
             .map(|(hash, token)| self.change(AccessChange::SetToken { hash, token }, deadline));
-        changes.as_completed(CHANGES_IN_FLIGHT_MAX).try_collect().await
+        changes.in_any_order(CHANGES_IN_FLIGHT_MAX).try_collect().await
     }
 }

@@ -495,7 +495,7 @@ impl ConsumerGroups {
                 }
                 context.execute(&command).await
             })
-            .as_completed(COMMANDS_IN_FLIGHT_MAX);
+            .in_any_order(COMMANDS_IN_FLIGHT_MAX);
         let mut all_succeeded = true;
         while let Some(outcome) = outcome.next().await {
             if let Err(error) = outcome {

@@ -305,7 +305,7 @@ impl ConsumerGroups {
             let counted = self.replicas.count_from(&tp, start).await;
             counted.ok().map(|counted| (tp, counted))
         });
-        lookups.as_completed(LOOKUPS_IN_FLIGHT_MAX).filter_map(std::future::ready).collect().await
+        lookups.in_any_order(LOOKUPS_IN_FLIGHT_MAX).filter_map(std::future::ready).collect().await
     }
 }
 

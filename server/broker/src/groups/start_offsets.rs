@@ -83,7 +83,7 @@ impl CoordinatorContext<'_> {
                 let end = self.groups.stable_end(&tp).await?;
                 Some((tp, end))
             })
-            .as_completed(LOOKUPS_IN_FLIGHT_MAX);
+            .in_any_order(LOOKUPS_IN_FLIGHT_MAX);
         while let Some(end) = ends.next().await {
             start_offsets.extend(end);
         }

@@ -86,10 +86,10 @@ impl Reconciler {
             // them first.
             (!has_old_files || self.remove(spec.id).await) && self.open(spec, image).await
         });
-        let opened = stream::iter(opening).as_completed(GROUPS_IN_FLIGHT_MAX);
+        let opened = stream::iter(opening).in_any_order(GROUPS_IN_FLIGHT_MAX);
         let opened = opened.fold(true, |all, opened| async move { all && opened }).await;
         let removing = plan.remove.into_iter().map(|group| self.remove(group));
-        let removed = stream::iter(removing).as_completed(GROUPS_IN_FLIGHT_MAX);
+        let removed = stream::iter(removing).in_any_order(GROUPS_IN_FLIGHT_MAX);
         removed.fold(opened, |all, removed| async move { all && removed }).await
     }
 

@@ -96,7 +96,7 @@ impl Backlogs {
         let measured: Vec<Measurement> = stream::iter(self.plan(wanted, now_ms))
             .take_while(|_| ready(Instant::now() < round_end))
             .map(|measurement| measurement.run(replicas, now_ms))
-            .as_completed(MEASUREMENTS_IN_FLIGHT_MAX)
+            .in_any_order(MEASUREMENTS_IN_FLIGHT_MAX)
             .collect()
             .await;
         let waiting_since = Instant::now();

@@ -65,7 +65,7 @@ impl Queues {
             Box::pin(self.resolve(&at, from)).await.map(|offset| (at, offset))
         });
         let offsets: BTreeMap<TopicPartition, u64> =
-            lookups.as_completed(CALLS_IN_FLIGHT_MAX).try_collect().await?;
+            lookups.in_any_order(CALLS_IN_FLIGHT_MAX).try_collect().await?;
         let reset = offsets.iter().map(|(at, offset)| (at.clone(), FetchFrom::Offset(*offset)));
         let edit = QueueEdit { reset: reset.collect(), ..QueueEdit::default() };
         let lost = Box::pin(self.at_risk_below(offsets, Some(name.as_str()))).await?;
@@ -201,7 +201,7 @@ impl Queues {
     ) -> Result<QueueOffsets, Error> {
         let lookups = stream::iter(positions)
             .map(|(at, from)| async move { (Box::pin(self.resolve(&at, from)).await, at) });
-        let mut lookups = lookups.as_completed(CALLS_IN_FLIGHT_MAX);
+        let mut lookups = lookups.in_any_order(CALLS_IN_FLIGHT_MAX);
         let mut offsets = QueueOffsets::new();
         while let Some((offset, at)) = lookups.next().await {
             offsets.entry(image.topic(&at.topic)?.id).or_default().insert(at.partition.0, offset?);

@@ -59,7 +59,7 @@ impl Queues {
             let call = ListJobs { queue: queue.name.clone(), key, from, max: max + 1 };
             Box::pin(self.router.route(self, &target, call, deadline)).await
         });
-        let mut lists = lists.as_completed(CALLS_IN_FLIGHT_MAX);
+        let mut lists = lists.in_any_order(CALLS_IN_FLIGHT_MAX);
         let mut jobs: Vec<ScheduledJob> = Vec::new();
         while let Some(list) = lists.try_next().await? {
             jobs.extend(list);
@@ -128,7 +128,7 @@ impl Queues {
                 (at, Box::pin(self.router.route(self, &target, call, deadline)).await)
             });
         let replies: BTreeMap<TopicPartition, Result<_, Error>> =
-            replies.as_completed(CALLS_IN_FLIGHT_MAX).collect().await;
+            replies.in_any_order(CALLS_IN_FLIGHT_MAX).collect().await;
         if replies.values().all(Result::is_err)
             && let Some(error) = replies
                 .values()

@@ -215,7 +215,7 @@ impl Queues {
             let count = Box::pin(self.router.route(self, &target, call, deadline)).await;
             count.unwrap_or(JobsAtRisk::unknown())
         });
-        let counts: Vec<_> = counts.as_completed(CALLS_IN_FLIGHT_MAX).collect().await;
+        let counts: Vec<_> = counts.in_any_order(CALLS_IN_FLIGHT_MAX).collect().await;
         Ok(counts.into_iter().sum())
     }
 

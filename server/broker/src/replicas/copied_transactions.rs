@@ -177,7 +177,7 @@ impl Replicas {
                 tracing::debug!(partition = target.name, %error, "cannot abort copied transactions");
             }
         });
-        aborts.as_completed(ABORTS_IN_FLIGHT_MAX).collect::<()>().await;
+        aborts.in_any_order(ABORTS_IN_FLIGHT_MAX).collect::<()>().await;
     }
 
     /// Aborts the unfinished copied transactions of a partition that this node leads.

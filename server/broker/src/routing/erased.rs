@@ -54,8 +54,7 @@ impl<C: Call> AnyCall for C {
     }
 
     fn immediate(&self) -> Option<Box<dyn AnyCall>> {
-        let Some(call) = self.without_wait() else { return None };
-        Some(Box::new(call))
+        Some(Box::new(self.without_wait()?))
     }
 
     fn encode(&self, context: CallContext, permit: Option<Permit>) -> Vec<Bytes> {

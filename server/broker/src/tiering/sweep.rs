@@ -162,7 +162,7 @@ impl Tiering {
             tracing::debug!(path, "deleted an object");
             Ok::<_, ObjectError>(bytes)
         });
-        let mut deletes = deletes.as_completed(CONCURRENT_DELETES_MAX);
+        let mut deletes = deletes.in_any_order(CONCURRENT_DELETES_MAX);
         let (mut objects, mut bytes, mut has_failed) = (0, 0, false);
         while !has_failed && let Some(deleted) = deletes.next().await {
             objects += u64::from(deleted.is_ok());

@@ -42,7 +42,7 @@ impl Transactions {
                 open.clone().into_iter().filter(|(it, _)| previous.contains_key(it)).collect();
             let checks =
                 stream::iter(old).map(|((id, key), groups)| self.end_if_orphaned(id, key, groups));
-            let mut checks = checks.as_completed(CHECKS_IN_FLIGHT_MAX);
+            let mut checks = checks.in_any_order(CHECKS_IN_FLIGHT_MAX);
             while let Some(result) = checks.next().await {
                 if let Err(error) = result {
                     tracing::debug!(%error, "cannot check an open transaction");

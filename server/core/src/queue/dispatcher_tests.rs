@@ -15,8 +15,7 @@ const LOCK: i64 = 30_000;
 const ALL: &std::ops::Range<u64> = &(0..u64::MAX);
 
 pub(super) fn queue(values: &[(&str, &str)]) -> Dispatcher {
-    let queue = Dispatcher::new(Progress::default(), Arc::new(settings(values).unwrap()), 0);
-    queue
+    Dispatcher::new(Progress::default(), Arc::new(settings(values).unwrap()), 0)
 }
 
 pub(super) fn advance(queue: &mut Dispatcher, now_ms: i64) {

@@ -98,7 +98,7 @@ pub(super) async fn import(
         let error = import.await.err()?;
         Some(RefusedGroup { group, error_code: error.row().code, message: error.message })
     });
-    let rejected = imports.as_completed(CONCURRENT_GROUPS_MAX).filter_map(std::future::ready);
+    let rejected = imports.in_any_order(CONCURRENT_GROUPS_MAX).filter_map(std::future::ready);
     Ok(Json(OffsetsImported { refused: rejected.collect().await }))
 }
 

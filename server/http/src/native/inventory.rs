@@ -111,5 +111,5 @@ async fn may_be_committing(state: &HttpState, ids: Vec<TransactionalId>) -> bool
         let view = Box::pin(state.broker.transactions().describe(&id)).await;
         view.map_or(true, |view| view.summary.state == TransactionState::Committing)
     });
-    checks.as_completed(CHECKS_IN_FLIGHT_MAX).any(std::future::ready).await
+    checks.in_any_order(CHECKS_IN_FLIGHT_MAX).any(std::future::ready).await
 }

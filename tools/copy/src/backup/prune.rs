@@ -79,6 +79,6 @@ pub(super) async fn prune(
         (is_released || file.modified_ms < cutoff_ms) && !referenced.contains(path)
     });
     let removals = stream::iter(files.keys()).map(|path| storage.remove(path));
-    removals.as_completed(CONCURRENT_REQUESTS_MAX).try_collect::<()>().await?;
+    removals.in_any_order(CONCURRENT_REQUESTS_MAX).try_collect::<()>().await?;
     Ok(removed)
 }

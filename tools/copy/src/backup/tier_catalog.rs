@@ -214,7 +214,7 @@ async fn read_partitions(
     let reads = stream::iter(numbers).map(|number| async move {
         Ok::<_, Error>((number, read_partition(storage, &format!("{root}/{number}")).await?))
     });
-    reads.as_completed(CONCURRENT_READS_MAX).try_collect().await
+    reads.in_any_order(CONCURRENT_READS_MAX).try_collect().await
 }
 
 async fn read_partition(storage: &Storage, directory: &str) -> Result<PartitionHistories, Error> {

@@ -413,7 +413,7 @@ impl QueuePlan {
         });
         errors.extend(
             copies
-                .as_completed(CONCURRENT_REQUESTS_MAX)
+                .in_any_order(CONCURRENT_REQUESTS_MAX)
                 .collect::<Vec<_>>()
                 .await
                 .into_iter()

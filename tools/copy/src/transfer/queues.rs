@@ -163,7 +163,7 @@ async fn all_statuses(
     let statuses = stream::iter(queues)
         .map(|queue| async move { queue_progress::statuses(remote, &queue).await });
     statuses
-        .as_completed(CONCURRENT_REQUESTS_MAX)
+        .in_any_order(CONCURRENT_REQUESTS_MAX)
         .map_ok(Vec::from_iter)
         .try_concat()
         .await
@@ -184,7 +184,7 @@ pub(crate) async fn describe_all(
 ) -> Result<BTreeMap<String, QueueView>, client::Error> {
     let deadline = Instant::now() + LEADER_WAIT;
     let views = stream::iter(names).map(|name| describe(remote, name, deadline));
-    let views: Vec<_> = views.as_completed(CONCURRENT_REQUESTS_MAX).try_collect().await?;
+    let views: Vec<_> = views.in_any_order(CONCURRENT_REQUESTS_MAX).try_collect().await?;
     Ok(views.into_iter().flatten().map(|view| (view.summary.name.clone(), view)).collect())
 }
 

@@ -174,7 +174,7 @@ impl<'a> Session<'a> {
                 Err(Error::new(ErrorKind::Conflict, message).hint("run the command again"))
             },
         );
-        checks.as_completed(CONCURRENT_REQUESTS_MAX).try_collect().await
+        checks.in_any_order(CONCURRENT_REQUESTS_MAX).try_collect().await
     }
 
     /// Records the source's epochs for a partition, before records of these epochs are appended.
