@@ -28,6 +28,11 @@ impl KnownDamage {
         Damage { holes: self.holes.clone(), tail: None }
     }
 
+    /// Returns the first index of each segment that has holes or remains to be surveyed.
+    pub(super) fn segments(&self) -> impl Iterator<Item = Index> {
+        self.holes.iter().map(|hole| hole.segment).chain(self.suspects.iter().copied())
+    }
+
     pub(super) fn is_full(&self) -> bool {
         self.holes.len() >= HOLES_MAX
     }

@@ -16,6 +16,8 @@ pub enum Note {
     Differences,
     /// The segments that have holes.
     Damage,
+    /// The first segment that has holes, if [`Self::Damage`] has no room for all of them.
+    DamagedFrom,
     /// The end of the log at a clean shutdown. It is removed before the log is written again.
     ClosedAt,
     /// An upper bound on the committed entries that the replica has acknowledged and then lost.
@@ -36,6 +38,7 @@ impl Note {
             Self::PassTimes => b"pass-times/",
             Self::Differences => b"differences/",
             Self::Damage => b"damage/",
+            Self::DamagedFrom => b"damaged-from/",
             Self::ClosedAt => b"closed-at/",
             Self::VoteFloor => b"vote-floor/",
             Self::SkippedTo => b"skipped-to/",
@@ -51,6 +54,7 @@ pub(super) fn remove_notes(state: &State, group: GroupId) -> io::Result<()> {
         Note::PassTimes,
         Note::Differences,
         Note::Damage,
+        Note::DamagedFrom,
         Note::ClosedAt,
         Note::VoteFloor,
         Note::SkippedTo,
@@ -115,6 +119,7 @@ impl LogCore {
             Note::PassTimes | Note::ClosedAt | Note::ClosedTerms => Ok(()),
             Note::Differences
             | Note::Damage
+            | Note::DamagedFrom
             | Note::VoteFloor
             | Note::SkippedTo
             | Note::UnknownEnd => state.durable_flush(),

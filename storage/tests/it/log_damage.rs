@@ -129,6 +129,36 @@ fn a_read_of_a_log_that_cannot_open_reveals_the_holes_of_its_sealed_segments() {
 }
 
 #[test]
+fn every_missing_segment_stays_known_after_a_restart() {
+    const SEGMENTS: u64 = 160;
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), EngineKind::Segment);
+    let log = store.log(GROUP).unwrap();
+    let mut model = Model::default();
+    for index in 0..SEGMENTS {
+        let entries = vec![data(1, index, batch(1, 10, index))];
+        model.append(&entries);
+        append(&log, entries);
+        log.seal().unwrap();
+    }
+    store.close().unwrap();
+    drop((log, store));
+    fs::remove_file(dir.path().join("journal")).unwrap();
+    fs::remove_dir_all(dir.path().join(format!("segments/{GROUP}"))).unwrap();
+
+    for first_missing in [0, 10, 150] {
+        let store = open(dir.path(), EngineKind::Segment);
+        patch(&store, &model, |index| index < first_missing);
+        store.close().unwrap();
+        drop(store);
+        let store = open(dir.path(), EngineKind::Segment);
+        let _log = store.log(GROUP).unwrap();
+        assert_eq!(indexes(&store.damage(GROUP).unwrap()), (first_missing..SEGMENTS).collect());
+        store.close().unwrap();
+    }
+}
+
+#[test]
 fn no_read_returns_a_batch_header_whose_batch_is_damaged() {
     // The sequence number, the producer id, the attributes, and a byte after the header.
     for byte in [56, 50, 22, 200] {

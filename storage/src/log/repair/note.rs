@@ -10,28 +10,56 @@ use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 
-/// The maximum number of segments in a [`DamageNote`], which must fit in one row.
-pub(super) const NOTED_MAX: usize = 128;
+/// The maximum number of segments that a [`DamageNote`] lists, because it must fit in one row.
+const LISTED_MAX: usize = 128;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct DamageNote {
-    /// The first indexes of the segments that have holes.
-    pub(super) segments: BTreeSet<Index>,
+    /// The first indexes of the newest segments that have holes.
+    segments: BTreeSet<Index>,
     /// The holes that a replica of version 0.6 has applied as if they were empty.
     skipped: Vec<Range<Index>>,
+    /// Any segment from this one up to the listed ones may have holes. It has a row of its own,
+    /// which version 0.6 ignores.
+    #[serde(skip)]
+    unlisted_from: Option<Index>,
 }
 
 impl DamageNote {
-    /// Keeps the newest segments, because a replica applies their entries when it opens.
     pub(super) fn new(holes: &[Hole]) -> Self {
-        let segments: BTreeSet<Index> = holes.iter().map(|hole| hole.segment).collect();
-        Self { segments: segments.into_iter().rev().take(NOTED_MAX).collect(), skipped: Vec::new() }
+        let mut note = Self::default();
+        holes.iter().for_each(|hole| note.add(hole.segment));
+        note
+    }
+
+    pub(super) fn add(&mut self, segment: Index) {
+        // A list that began earlier would shorten the unlisted range.
+        if self.covers(segment) {
+            return;
+        }
+        if self.unlisted_from.is_some_and(|from| segment < from) {
+            self.unlisted_from = Some(segment);
+            return;
+        }
+        self.segments.insert(segment);
+        if self.segments.len() > LISTED_MAX {
+            self.unlisted_from = self.unlisted_from.or(self.segments.first().copied());
+            self.segments.pop_first();
+        }
+    }
+
+    /// Returns whether a segment may have holes.
+    pub(super) fn covers(&self, segment: Index) -> bool {
+        let is_unlisted = self.unlisted_from.is_some_and(|from| from <= segment)
+            && self.segments.first().is_none_or(|first| segment < *first);
+        is_unlisted || self.segments.contains(&segment)
     }
 
     /// Loads the note of a log that is not open. The checkpoints after a skipped hole lack the
     /// effects of its entries, so they are removed, and the replica applies those entries again.
     pub(super) fn load(state: &State, group: GroupId) -> io::Result<Self> {
         let mut note: Self = load_note(state, group, Note::Damage)?.unwrap_or_default();
+        note.unlisted_from = load_note(state, group, Note::DamagedFrom)?;
         if note.skipped.is_empty() {
             return Ok(note);
         }
@@ -44,8 +72,34 @@ impl DamageNote {
         Ok(note)
     }
 
-    /// Stores the note durably, or removes it if it lists no segment.
+    /// Stores the note durably. The range is widened before the list changes, and narrowed
+    /// afterwards, so that a crash in between leaves every damaged segment covered.
     pub(super) fn store(&self, state: &State, group: GroupId) -> io::Result<()> {
-        store_note(state, group, Note::Damage, Some(self).filter(|note| !note.segments.is_empty()))
+        if self.unlisted_from.is_some() {
+            store_note(state, group, Note::DamagedFrom, self.unlisted_from.as_ref())?;
+        }
+        store_note(state, group, Note::Damage, Some(self).filter(|it| !it.segments.is_empty()))?;
+        store_note(state, group, Note::DamagedFrom, self.unlisted_from.as_ref())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn a_note_covers_any_number_of_segments_in_any_order(
+            damaged in prop::collection::vec(0..1000_u64, 0..400),
+        ) {
+            let mut note = DamageNote::default();
+            damaged.iter().for_each(|segment| note.add(Index::new(*segment)));
+            let damaged = BTreeSet::from_iter(damaged);
+            let covered: BTreeSet<u64> = (0..1000).filter(|it| note.covers(Index::new(*it))).collect();
+            prop_assert!(note.segments.len() <= LISTED_MAX && covered.is_superset(&damaged));
+            prop_assert_eq!(covered.first(), damaged.first());
+            prop_assert!(damaged.len() > LISTED_MAX || covered == damaged);
+        }
     }
 }

@@ -19,9 +19,14 @@ use std::sync::Arc;
 impl LogCore {
     /// Finds the holes that the log had when it was last open.
     pub(in crate::log) fn restore_damage(&self) -> io::Result<()> {
-        let segments = DamageNote::load(&self.shared.state, self.group())?.segments;
-        for bounds in segments.into_iter().filter_map(|first| self.sealed_bounds(first)) {
-            self.publish(bounds.survey(&self.shared.engine)?);
+        let note = DamageNote::load(&self.shared.state, self.group())?;
+        let sealed = self.lock().catalogue.sealed.iter().map(|it| it.first).collect::<Vec<_>>();
+        for first in sealed.into_iter().filter(|first| note.covers(*first)) {
+            if self.lock().damage.is_full() {
+                self.lock().damage.suspects.insert(first);
+            } else if let Some(bounds) = self.sealed_bounds(first) {
+                self.publish(bounds.survey(&self.shared.engine)?);
+            }
         }
         Ok(())
     }
@@ -142,8 +147,9 @@ impl LogCore {
 
     fn save_damage(&self) -> io::Result<()> {
         self.forget_repaired_damage();
-        let damage = self.lock().damage.damage();
-        DamageNote::new(&damage.holes).store(&self.shared.state, self.group())
+        let mut note = DamageNote::default();
+        self.lock().damage.segments().for_each(|segment| note.add(segment));
+        note.store(&self.shared.state, self.group())
     }
 
     pub(super) fn fill(&self, filling: &mut Filling, entry: StoredEntry) -> io::Result<()> {

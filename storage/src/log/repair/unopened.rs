@@ -5,7 +5,7 @@
 
 use super::filling::Filling;
 use super::layout::Layout;
-use super::note::{DamageNote, NOTED_MAX};
+use super::note::DamageNote;
 use super::survey::{Bounds, End, Survey};
 use crate::engine::RecoverError;
 use crate::hole::Damage;
@@ -48,8 +48,7 @@ impl UnopenedLog<'_> {
                 Some(survey) => survey.summary.end.is_none() && survey.tail.is_none(),
                 None => true,
             } && self.is_rejected(&bounds)?;
-            let is_suspect =
-                is_rejected || has_pack_index || note.segments.contains(&bounds.id.first);
+            let is_suspect = is_rejected || has_pack_index || note.covers(bounds.id.first);
             let survey = match survey {
                 Some(survey) => survey,
                 None if is_suspect => bounds.survey(engine)?,
@@ -83,9 +82,7 @@ impl UnopenedLog<'_> {
     /// damage would otherwise never be repaired.
     fn suspect(self, segment: Index) -> io::Result<()> {
         let mut note = DamageNote::load(&self.shared.state, self.group)?;
-        if note.segments.len() < NOTED_MAX {
-            note.segments.insert(segment);
-        }
+        note.add(segment);
         note.store(&self.shared.state, self.group)
     }
 
