@@ -709,6 +709,11 @@ impl Node {
         self.inner.transport.last_contact(node).is_some_and(|contact| contact.elapsed() > timeout)
     }
 
+    /// Returns an id that changes whenever a peer restarts.
+    pub fn process_id(&self, node: NodeId) -> Uuid {
+        self.inner.transport.process_id(node)
+    }
+
     /// Returns the peer's rejection of the last connection attempt.
     pub fn rejection(&self, node: NodeId) -> Option<HandshakeRejection> {
         self.inner.transport.rejection(node)

@@ -247,6 +247,11 @@ impl Transport {
         self.peers.get(node)?.last_contact()
     }
 
+    /// Returns the id of the peer's latest process, or nil if none has connected.
+    pub fn process_id(&self, node: NodeId) -> Uuid {
+        self.peers.get(node).map_or_else(Uuid::nil, |peer| peer.process_id())
+    }
+
     /// Returns the peer's reason if it rejected the last handshake.
     pub fn rejection_reason(&self, node: NodeId) -> Option<String> {
         self.rejection(node).map(|rejection| rejection.reason)

@@ -287,6 +287,11 @@ impl Peer {
         false
     }
 
+    /// Returns the id of the process that last connected as this peer, or nil.
+    pub(super) fn process_id(&self) -> Uuid {
+        self.process.borrow().id
+    }
+
     /// Returns when the control connection last ended other than by a timeout.
     pub(super) fn last_close(&self) -> Option<Instant> {
         *self.last_close.lock().expect("nothing panics under this lock")

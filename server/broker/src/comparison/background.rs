@@ -7,14 +7,15 @@
 //! | a known difference | at the same interval, so that one that a trim has removed ends |
 //! | compacted and repacked records | after each rewrite, and when a replica has joined or returned |
 //! | all records | once per `scrub-every-ms`, one segment at a time |
+//! | records that were compared without a voter | once that voter is caught up at a check |
 //!
 //! The logs take turns page by page, so a large one delays no other.
 
-use super::session::{Effort, Session};
+use super::schedule::Schedule;
+use super::session::{Effort, Session, all_members};
 use super::{Comparisons, is_leading};
 use crate::periodic::is_due;
-use raft::{Group, GroupId, Index, Member, Offset, Subject};
-use server_core::compaction::Goal;
+use raft::{Group, GroupId, Offset, Subject};
 use server_core::config::{Config, LiveConfig};
 use server_core::fan_out::join_all;
 use std::collections::BTreeMap;
@@ -28,47 +29,22 @@ const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The number of logs whose states are compared at a time.
 const CHECKS_MAX: usize = 8;
 
-/// The progress of one log. It is not stored, so a restart compares the rewritten records again.
-#[derive(Default)]
-struct Schedule {
-    /// The followers that were caught up at the last check.
-    followers: Vec<Member>,
-    /// The last applied entry when the state was last compared with all of them.
-    state_at: Option<Index>,
-    /// The goal and the first pack when the rewritten records were last scheduled.
-    rewrite: Option<(Goal, Option<Index>)>,
-    /// The rewritten offsets that remain to be compared.
-    rewritten: Range<u64>,
-    /// The first offset that remains to be compared in each due segment, by the segment's end.
-    segments: BTreeMap<u64, u64>,
-}
-
-impl Schedule {
-    fn has_records_due(&self) -> bool {
-        !self.rewritten.is_empty() || !self.segments.is_empty()
-    }
-
-    /// Returns whether a session has left out a replica that was expected to reply.
-    fn was_missed_by(&self, session: &Session<'_>) -> bool {
-        let mut expected = self.followers.iter().copied().chain([session.group.member()]);
-        expected.any(|member| session.unchecked.contains_key(&member.node))
-    }
-
-    fn add_due_segments(&mut self, group: &Group, period: Duration, window_ms: &Range<u64>) {
-        let period_ms = u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
-        let (sealed, active) = group.log().segment_ends();
-        let first = group.log().first_offset().get();
-        self.segments.retain(|end, _| *end > first);
-        // The first range includes the offsets that only other replicas may have.
-        let mut start = 0;
-        for end in sealed.iter().chain(&active).map(|it| it.marker.next_offset.get()) {
-            if start < end && is_due((group.id(), start), period_ms, window_ms) {
-                // The active segment may be listed with an earlier end.
-                self.segments.retain(|_, listed| *listed != start);
-                self.segments.entry(end).or_insert(start);
-            }
-            start = end;
+fn add_due_segments(
+    schedule: &mut Schedule,
+    group: &Group,
+    period: Duration,
+    window_ms: &Range<u64>,
+) {
+    let period_ms = u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
+    let (sealed, active) = group.log().segment_ends();
+    schedule.trim(group.log().first_offset().get());
+    // The first range includes the offsets that only other replicas may have.
+    let mut start = 0;
+    for end in sealed.iter().chain(&active).map(|it| it.marker.next_offset.get()) {
+        if start < end && is_due((group.id(), start), period_ms, window_ms) {
+            schedule.add_segment(start..end);
         }
+        start = end;
     }
 }
 
@@ -132,34 +108,30 @@ impl Comparisons {
         }
         let caught_up = group.replicas()?.into_iter().filter(|it| group.is_caught_up(it));
         let state = self.replicas.replicated(id);
-        let followers: Vec<Member> =
-            caught_up.filter(|it| it.voter || state.is_none()).map(|it| it.member).collect();
-        if period.is_zero() || followers.is_empty() {
+        let followers = caught_up.filter(|it| it.voter || state.is_none()).map(|it| it.member);
+        let present = followers.chain([group.member()]);
+        let present = present.map(|it| (it, self.router.node().process_id(it.node))).collect();
+        let members = all_members(&group)?;
+        if period.is_zero() || members.len() == 1 {
             return None;
         }
-        if followers.iter().any(|follower| !schedule.followers.contains(follower)) {
-            schedule.state_at = None;
-            schedule.rewrite = None;
-        }
-        schedule.followers = followers;
+        schedule.observe(present, &members);
         let applied = group.watermark().applied;
         if schedule.state_at != applied {
             let mut session = self.background_session(&group, &schedule).await?;
             session.compare_state().await;
-            schedule.state_at = applied.filter(|_| !schedule.was_missed_by(&session));
+            let was_missed = schedule.present().any(|it| session.unchecked.contains_key(&it.node));
+            schedule.state_at = applied.filter(|_| !was_missed);
         }
         if let Some(state) = state {
             let goal = state.compactions.snapshot().goal();
             let packs = group.log().packs();
-            let rewrite = Some((goal, packs.as_ref().map(|packs| packs.first_index())));
-            if schedule.rewritten.is_empty() && schedule.rewrite != rewrite {
-                // A leader that has lost its packs begins at their end.
-                let packed_end = packs.map_or(Offset::ZERO, |packs| packs.end());
-                schedule.rewritten =
-                    0..goal.upto.max(packed_end).max(group.log().first_offset()).get();
-                schedule.rewrite = rewrite;
-            }
-            schedule.add_due_segments(&group, period, window_ms);
+            let rewrite = (goal, packs.as_ref().map(|packs| packs.first_index()));
+            // A leader that has lost its packs begins at their end.
+            let packed_end = packs.map_or(Offset::ZERO, |packs| packs.end());
+            let end = goal.upto.max(packed_end).max(group.log().first_offset());
+            schedule.add_rewritten(rewrite, end.get());
+            add_due_segments(&mut schedule, &group, period, window_ms);
         }
         Some((id, schedule))
     }
@@ -196,22 +168,10 @@ impl Comparisons {
     async fn compare_due_page(&self, id: GroupId, schedule: &mut Schedule) -> Option<()> {
         let group = self.router.node().group(id)?;
         let mut session = self.background_session(&group, schedule).await?;
-        let stable_end = session.stable_end();
-        if schedule.rewritten.is_empty() {
-            let (end, start) = schedule.segments.pop_first()?;
-            let scan = session.scan(start..end.min(stable_end)).await;
-            if scan.end < end.min(stable_end) {
-                schedule.segments.insert(end, scan.end);
-            }
-            return Some(());
-        }
-        schedule.rewritten.end = schedule.rewritten.end.min(stable_end);
-        schedule.rewritten.start = session.scan(schedule.rewritten.clone()).await.end;
-        if session.has_left_out_busy {
-            // The next check starts again.
-            schedule.rewritten = 0..0;
-            schedule.rewrite = None;
-        }
+        let (reason, mut offsets) = schedule.take_next()?;
+        offsets.end = offsets.end.min(session.stable_end());
+        let end = session.scan(offsets.clone()).await.end;
+        schedule.advance((reason, offsets), end, &session.voters, &session.members);
         Some(())
     }
 
@@ -222,7 +182,7 @@ impl Comparisons {
         schedule: &Schedule,
     ) -> Option<Session<'a>> {
         let mut session = Session::begin(self, group, Effort::BACKGROUND).await?;
-        session.members.retain(|it| *it == group.member() || schedule.followers.contains(it));
+        session.members.retain(|it| schedule.is_present(*it));
         Some(session)
     }
 }

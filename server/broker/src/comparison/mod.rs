@@ -23,6 +23,7 @@ mod repair;
 mod replica;
 mod request;
 mod scan;
+mod schedule;
 mod session;
 mod sides;
 

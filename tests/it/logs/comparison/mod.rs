@@ -5,7 +5,8 @@ mod spreading;
 pub mod tamper;
 
 use crate::harness::cli::run_on_node;
-use crate::harness::{Cluster, eventually, on_engines};
+use crate::harness::http::metric_value;
+use crate::harness::{Cluster, Options, eventually, on_engines};
 use serde_json::json;
 use tamper::{
     RECORDS, await_agreement, await_difference, compare, create_filled, edit_batches,
@@ -119,4 +120,28 @@ async fn a_wrong_majority_and_a_wrong_state_are_repaired(engine: &'static str) {
     await_agreement(&cluster).await;
     run(&cluster, "partition move t-0 --to 3,1,2").await;
     assert!(offsets_under_leader(&cluster, "t", true).await.into_iter().eq(0..RECORDS));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_restarts_between_two_checks_is_compared() {
+    // A week lies between the scrubs, so only the return can cause a comparison.
+    let options = Options::three("segment")
+        .with_flag("--segment-bytes", 65_536)
+        .with_flag("--retention-check-ms", 5000);
+    let mut cluster = Cluster::start(options.with_stable_leaders()).await;
+    create_filled(&cluster, "t").await;
+    let compacted = json!({ "cleanup.policy": "compact", "max.compaction.lag.ms": "100" });
+    let compared = async || {
+        metric_value(&cluster.http(2).metrics().await, "ottla_raft_compared_records_total")
+    };
+    let before = compared().await;
+    cluster.http(0).call("PATCH /v1/topics/t/config", &compacted).await;
+    eventually("the leader has compared the compacted records", async || {
+        (compared().await >= before + RECORDS).then_some(())
+    })
+    .await;
+    cluster.terminate(1).await;
+    remove_records(&cluster, 1, "t", 13..14).await;
+    cluster.start_node(1);
+    await_difference(&cluster, "t").await;
 }
