@@ -45,11 +45,20 @@ impl DrainEndOffsets {
                 }
             }
         }
-        let is_read = |partition: &Arc<TopicPartition>| {
-            consumer.position(partition) >= self.ends.get(partition).copied()
-        };
-        if !assigned.iter().all(is_read) {
-            return Ok(false);
+        let mut past_end = Vec::new();
+        for partition in &assigned {
+            let (position, end) = (consumer.position(partition), self.ends.get(partition).copied());
+            if position < end {
+                return Ok(false);
+            }
+            past_end.extend((position > end).then_some((partition, position)));
+        }
+        // Either the log has grown, or the committed offset is out of range and will be reset.
+        for (partition, position) in past_end {
+            let log = client.log_offsets(&partition.topic, partition.partition).await?;
+            if position > Some(log.high_watermark) {
+                return Ok(false);
+            }
         }
         let Some(id) = consumer.member_id() else { return Ok(false) };
         let group = match consumer.client().describe_group(group).await {

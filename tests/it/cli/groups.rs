@@ -168,6 +168,13 @@ async fn a_command_drains_a_group_and_exits() {
         assert!(values.into_iter().eq(round * 700..(round + 1) * 700));
         assert_eq!(json_of(&cluster, &["group", "describe", "g"]).await["lag"], 0);
     }
+    // A committed offset past the end is reset, which must not look as if all had been read.
+    let past_end = json!({ "offsets": [{ "topic": "t", "partition": 0, "offset": 1_000_000 }] });
+    for group in ["a", "b", "c", "d", "e"] {
+        cluster.http(0).call(&format!("PUT /v1/groups/{group}/offsets"), &past_end).await;
+        let stdout = stdout_of(&cluster, &["consume", "t", "-g", group, "--no-follow"]).await;
+        assert_eq!(stdout.lines().count(), 2100, "group {group}");
+    }
     let unknown_topic =
         run_with_deadline(&cluster, &["consume", "none-such", "-g", "g", "--no-follow"]).await;
     assert_eq!(unknown_topic.status.code(), Some(3), "{unknown_topic:?}");
