@@ -156,6 +156,8 @@ async fn an_old_cluster_serves_nothing_while_a_broker_is_absent_until_it_is_fina
     let (status, refusal) = http::send(node.line(append, &records)).await;
     assert_eq!(status, 503, "{refusal}");
     assert_eq!(deployment.get("/v1/cluster").await["feature_level"], 1);
+    let health = deployment.get("/v1/cluster/health").await;
+    assert!(health["reasons"].to_string().contains("at feature level 1"), "{health}");
 
     assert_eq!(deployment.run_json("cluster finalize").await["feature_level"], FLOOR_LEVEL);
     let appended = contents::append(&deployment, "trimmed/records", records["records"].clone());

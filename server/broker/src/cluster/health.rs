@@ -97,6 +97,8 @@ impl Cluster {
         // Until it has its id, a new cluster may be below its feature level, and refuse requests.
         if image.cluster().is_nil() {
             problems.push("the cluster is still being created".to_owned());
+        } else if let Err(error) = image.check_floor() {
+            problems.push(error.message);
         }
         let desired = desired_voter_count(image.brokers().count());
         if voters.len() < desired {
