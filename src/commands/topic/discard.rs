@@ -70,7 +70,8 @@ pub(super) async fn run(
     let call = Call::new(Method::POST, path).json(&body).repeatable();
     let discarded: Discarded = match output.with_spinner("discarding", client.call(&call)).await {
         Err(error) if error.error_cause() == Some(ErrorCause::NeedsForce) => {
-            return Err(Failure::from(error).hint("to force it, add --force"));
+            return Err(Failure::from(error)
+                .hint("start the brokers that are down first; to force it, add --force"));
         }
         response => response?.json()?,
     };

@@ -20,8 +20,8 @@ pub(super) fn check(request: &Request) -> Result<(), Error> {
     let method = request.method();
     let Some(name) = unsupported(method, route.as_str(), request.headers()) else { return Ok(()) };
     let message = format!(
-        "{method} {} cannot evaluate the header {name}, so nothing was changed; the only \
-         conditional write is POST {APPEND} with one If-Match",
+        "{method} {} cannot evaluate the header {name}, so nothing was changed; only an \
+         append to one partition, such as POST {APPEND}, evaluates one If-Match",
         request.uri().path()
     );
     Err(Error::new(ErrorKind::InvalidRequest, message))
