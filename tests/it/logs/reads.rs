@@ -202,7 +202,7 @@ async fn catching_up_stays_within_its_budget() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
-async fn lag_is_measured_without_reading_the_oldest_batch() {
+async fn lag_is_measured_with_one_read_of_the_oldest_batch() {
     let cluster = Cluster::start(uncached(1)).await;
     let http = cluster.http(0);
     let config = json!({ "max.message.bytes": (16 * MIB).to_string() });
@@ -213,9 +213,12 @@ async fn lag_is_measured_without_reading_the_oldest_batch() {
     let before = bytes_read(&cluster);
     let member = json!({ "topics": ["t"], "member_id": "m", "auto_offset_reset": "earliest" });
     http.call("POST /v1/groups/g/members", &member).await;
-    http.wait_for_metrics(&[r#"ottla_group_lag_records{group="g",topic="t"} 2"#]).await;
+    for _ in 0..5 {
+        http.wait_for_metrics(&[r#"ottla_group_lag_records{group="g",topic="t"} 2"#]).await;
+    }
+    // Only the checksum of the whole batch covers its timestamp.
     let read = bytes_read(&cluster) - before;
-    assert!(read < value.len() as u64, "{read} bytes");
+    assert!(read < 2 * value.len() as u64, "{read} bytes");
 }
 
 #[tokio::test(flavor = "multi_thread")]
