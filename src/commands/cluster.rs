@@ -355,6 +355,7 @@ mod tests {
         let health = serde_json::json!({
             "healthy": false, "reasons": [], "controller": controller, "nodes_down": [3],
             "leaderless": ["t-1"], "under_replicated": under_replicated, "broken": [],
+            "problems": [],
         });
         let text = format_health(&serde_json::from_value(health).unwrap());
         text.split_whitespace().collect::<Vec<_>>().join(" ")

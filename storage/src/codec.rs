@@ -71,7 +71,7 @@ impl Encoder {
     /// Appends a field.
     ///
     /// # Panics
-    /// Panics if the field's `Serialize` implementation fails, which never happens for Ottla's types.
+    /// Panics if the field's `Serialize` implementation fails, which none of Ottla's does.
     pub fn write<T: Serialize>(&mut self, field: &T) {
         bincode::serde::encode_into_std_write(field, &mut self.0, config::<VALUE_BYTES_MAX>())
             .expect("writing to a Vec cannot fail and our types serialize");

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 async fn a_coordinator_warns_before_it_is_full_and_then_refuses_new_groups() {
     // The second node has no replica of the coordinator, so it must ask the first.
     let mut cluster = Cluster::start(Options::with_nodes(1).with_flag("--coordinators", 1)).await;
-    cluster.create_topic("t", 1, json!({})).await;
     let node = cluster.http(0);
+    node.create_topic("t", json!({})).await;
     let offsets = json!({"offsets": [{"topic": "t", "partition": 0, "offset": 0}]});
     let commit = async |number: u32| {
         let line = format!("PUT /v1/groups/g{number}/offsets");

@@ -170,6 +170,10 @@ impl Deployment {
         for &node in nodes {
             self.cluster.start_node_with(node, self.server_command(node));
         }
+        self.wait_until_ready(nodes).await;
+    }
+
+    pub async fn wait_until_ready(&self, nodes: &[usize]) {
         for &node in nodes {
             let ready = async || {
                 let response =

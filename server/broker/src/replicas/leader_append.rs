@@ -70,7 +70,8 @@ impl Serve<AppendBatch> for Replicas {
         call: AppendBatch,
         deadline: Instant,
     ) -> Result<Produced, NotServed> {
-        // Only 0.6.0 sends this, while its metadata is behind, and a stamped attempt may have come first.
+        // Only 0.6.0 sends this, while its metadata is behind, and a stamped attempt may have come
+        // first.
         if call.is_one_shot() {
             let message = "the feature level was raised during the request";
             return Err(Error::new(ErrorKind::NotReady, message).into());

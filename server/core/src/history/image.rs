@@ -1,10 +1,10 @@
 //! The formats 1 to 6 of the metadata image, each of which extends the one before it.
 
+use super::super::access::AccessTable;
+use super::super::level::Software;
+use super::super::registration::{BrokerState, Listeners, Registration};
 use super::{Image, PersistentMap, Placement, Relocation, Topic};
 use crate::config::ClusterSettings;
-use crate::metadata::access::AccessTable;
-use crate::metadata::level::Software;
-use crate::metadata::registration::{BrokerState, Listeners, Registration};
 use protocol::TopicName;
 use raft::NodeId;
 use serde::Deserialize;

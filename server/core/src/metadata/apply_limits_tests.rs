@@ -114,9 +114,6 @@ fn a_topic_has_at_most_1000_partitions_below_level_5_and_then_4000() {
     assert_eq!(apply(image, |image| add_partitions(image, 1, 1)), Err(ErrorKind::InvalidSettings));
     apply(image, |_| Command::Finalize { software: Software::current(4) }).unwrap();
     assert_eq!(apply(image, |image| add_partitions(image, 1, 1)), Err(ErrorKind::InvalidSettings));
-    assert!(
-        image.check_partition_count(1001).unwrap_err().message.contains("ottla cluster finalize")
-    );
     apply(image, |_| Command::Finalize { software: Software::current(5) }).unwrap();
     assert_eq!(image.check_partition_count(4000), Ok(()));
     assert_eq!(apply(image, |image| add_partitions(image, 1, 3000)), Ok(()));

@@ -106,9 +106,10 @@ async fn clients_find_the_replica_in_their_rack() {
         (response.status() == 307).then_some(response)
     })
     .await;
+    let id = client.json("/v1/cluster").await["cluster_id"].as_str().unwrap().to_owned();
     assert_eq!(
         header(&redirect, "location"),
-        format!("http://{}{path}", cluster.address(FOLLOWER))
+        format!("http://{}{path}&cluster_id={id}", cluster.address(FOLLOWER))
     );
     until_follower_serves(&cluster, async |_| {
         assert_eq!(run_line(&cluster, FOLLOWER, "consume t -e --rack b").await.stdout, b"first\n");

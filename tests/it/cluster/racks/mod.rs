@@ -22,7 +22,9 @@ async fn start_in_racks() -> Cluster {
     let cluster = Cluster::start_with(4, |config| {
         config.rack = Some(RACKS[usize::try_from(config.node_id).unwrap() - 1].to_owned());
         crate::harness::embedded::stable_leaders(config);
+        // Replicas stay where the tests put them, even on a full disk.
         config.balance_every = std::time::Duration::ZERO;
+        config.repair_after = std::time::Duration::ZERO;
     })
     .await;
     create_topic_on(&cluster, "t", [1, 2, 3]).await;

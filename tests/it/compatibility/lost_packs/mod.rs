@@ -86,7 +86,21 @@ impl DamagedCluster {
     /// Unpacks the cluster and starts some nodes, without waiting for it to be healthy.
     async fn start(engine: &'static str, nodes: &[usize]) -> Self {
         let mut cluster = Self::unpack(engine);
-        cluster.deployment.start_nodes(nodes).await;
+        let deployment = &mut cluster.deployment;
+        for &node in nodes {
+            deployment.cluster.start_node_with(node, deployment.server_command(node));
+        }
+        // The cluster is below the lowest level that serves, and waits for an absent broker.
+        if nodes.len() < deployment.cluster.nodes.len() {
+            let finalize = "POST /v1/cluster/finalize";
+            let node = deployment.cluster.http(nodes[0]);
+            eventually("the level is raised", async || {
+                let response = node.line(finalize, &Value::Null).send().await.ok()?;
+                response.status().is_success().then_some(())
+            })
+            .await;
+        }
+        deployment.wait_until_ready(nodes).await;
         cluster
     }
 }

@@ -1,4 +1,4 @@
-//! Upgrades the damaged clusters to the current build, without finalizing them.
+//! Upgrades the damaged clusters to the current build.
 
 use super::{
     DAMAGED, DamagedCluster, Deployment, Expected, JOBS, QUEUE, SPREAD, TABLE, describe,

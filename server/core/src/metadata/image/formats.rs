@@ -1,8 +1,8 @@
 //! The formats of an image in a checkpoint.
 //!
 //! Format 7 consists of the serialized fields of [`Image`], and earlier formats are only decoded. A
-//! later format is written only if the image has the state that it adds. Replicas compare the hashes
-//! of their checkpoints, so this choice can change only with a feature level.
+//! later format is written only if the image has the state that it adds. Replicas compare the
+//! hashes of their checkpoints, so this choice can change only with a feature level.
 
 use super::{Image, PersistentMap, old_formats};
 use crate::metadata::apply_limits::REPAIRED_BOUND_MAX;
