@@ -121,5 +121,14 @@ fn the_client_does_not_depend_on_the_server() {
 fn an_installation_does_not_compile_the_openapi_generator() {
     let mut violations = dependencies_of("ottla");
     violations.retain(|package| package.starts_with("utoipa"));
+    // The tests build with that feature, so they would not notice an attribute that needs it.
+    for source in sources(&["protocol/src", "server/core", "server/broker", "server/kafka"]) {
+        let needs_it = |line: &str| line.contains("#[schema(") || line.contains("utoipa::");
+        let lines = source.code().filter(|(_, line)| needs_it(line));
+        let unguarded = lines
+            .filter(|(_, line)| line.trim_start().starts_with("#[") && !line.contains("cfg_attr"));
+        violations
+            .extend(unguarded.map(|(number, _)| format!("{}:{number}", source.path.display())));
+    }
     assert_no_violations(&violations, "only the feature `openapi` may need utoipa");
 }

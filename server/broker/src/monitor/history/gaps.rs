@@ -25,7 +25,7 @@ pub struct EventGap {
     pub kind: &'static str,
     /// `unobserved`, `unreachable`, `evicted`, `lost`, `unsaved`, `removed`, `truncated` or
     /// `unknown-id`.
-    #[schema(value_type = String)]
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
     pub reason: GapReason,
     /// A human-readable description of the gap.
     pub text: String,

@@ -34,7 +34,7 @@ pub struct TierStatus {
     /// The id of the broker.
     pub node: u64,
     /// Why the broker cannot use the location.
-    #[schema(value_type = Option<String>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
     pub error: Option<LocationProblem>,
     /// The bytes that it has uploaded since it started.
     pub uploaded_bytes: u64,
