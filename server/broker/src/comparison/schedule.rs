@@ -127,8 +127,11 @@ mod tests {
         Member { node: NodeId(node), incarnation: 0 }
     }
 
-    /// Records a check of three voters. Each pair is a node and its process.
-    fn check(schedule: &mut Schedule, present: &[(u64, u128)]) {
+    /// The nodes that are caught up, each with its process.
+    type Present<'a> = &'a [(u64, u128)];
+
+    /// Records a check of three voters.
+    fn check(schedule: &mut Schedule, present: Present<'_>) {
         let present = present.iter().map(|(node, id)| (member(*node), Uuid::from_u128(*id)));
         schedule.observe(present.collect(), &[1, 2, 3].map(member));
     }
@@ -150,7 +153,7 @@ mod tests {
     #[test]
     fn every_return_repeats_the_state_and_the_rewritten_records() {
         let restarted = [(1, 0), (2, 7), (3, 9)];
-        let table: [(&[&[(u64, u128)]], bool); 4] = [
+        let table: [(&[Present<'_>], bool); 4] = [
             (&[&ALL], false),
             (&[&ALL[..2]], false),
             (&[&ALL[..2], &ALL], true),
@@ -162,7 +165,9 @@ mod tests {
             schedule.state_at = Some(Index::ZERO);
             schedule.add_rewritten((Goal::default(), None), 20);
             assert_eq!(compare(&mut schedule, |_| &[1, 2, 3]), [0, 10]);
-            checks.iter().for_each(|present| check(&mut schedule, present));
+            for present in checks {
+                check(&mut schedule, present);
+            }
             schedule.add_rewritten((Goal::default(), None), 20);
             let repeated = (schedule.state_at.is_none(), schedule.has_records_due());
             assert_eq!(repeated, (is_repeated, is_repeated), "{checks:?}");
@@ -176,7 +181,7 @@ mod tests {
         schedule.add_segment(100..140);
         let busy = |start| if (110..130).contains(&start) { &[1, 2][..] } else { &[1, 2, 3] };
         assert_eq!(compare(&mut schedule, busy), [100, 110, 120, 130]);
-        let table: [(&[(u64, u128)], &'static [u64], &[u64]); 5] = [
+        let table: [(Present<'_>, &'static [u64], &[u64]); 5] = [
             (&ALL[..2], &[1, 2], &[]),
             (&ALL, &[1, 2], &[110]),
             (&ALL, &[3], &[110]),

@@ -28,7 +28,9 @@ pub(super) struct DamageNote {
 impl DamageNote {
     pub(super) fn new(holes: &[Hole]) -> Self {
         let mut note = Self::default();
-        holes.iter().for_each(|hole| note.add(hole.segment));
+        for hole in holes {
+            note.add(hole.segment);
+        }
         note
     }
 
@@ -94,7 +96,9 @@ mod tests {
             damaged in prop::collection::vec(0..1000_u64, 0..400),
         ) {
             let mut note = DamageNote::default();
-            damaged.iter().for_each(|segment| note.add(Index::new(*segment)));
+            for segment in &damaged {
+                note.add(Index::new(*segment));
+            }
             let damaged = BTreeSet::from_iter(damaged);
             let covered: BTreeSet<u64> = (0..1000).filter(|it| note.covers(Index::new(*it))).collect();
             prop_assert!(note.segments.len() <= LISTED_MAX && covered.is_superset(&damaged));
