@@ -31,7 +31,9 @@ async fn wait_until_reported(cluster: &Cluster, in_sync: &[i32], offline: &[i32]
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lagging_replica_is_reported_by_every_node() {
-    let mut cluster = Cluster::start_with(4, |_| {}).await;
+    // A repair would move the replica off the full disk.
+    let no_repair = std::time::Duration::ZERO;
+    let mut cluster = Cluster::start_with(4, |config| config.repair_after = no_repair).await;
     let http = cluster.client(0);
     http.create_topic("t", json!({})).await;
     // Node 4 has no replica.
