@@ -195,7 +195,15 @@ impl GroupStream {
         if self.seek_after_failover(&assignment, coordinator_term).await? {
             return Ok(self.framing.heartbeat());
         }
-        self.commit_resumed(&assignment).await?;
+        let resumed = self.commit_resumed(&assignment).await?;
+        // A page skips the confirmed records only in the partitions that it could read. The member
+        // would start the others at its earlier position.
+        let unread = resumed.into_iter().filter(|(at, _)| !position.contains_key(at));
+        let unread: Vec<_> = unread.map(|(at, next)| (at, SeekTo::Offset(next))).collect();
+        if !unread.is_empty() {
+            self.seek(unread).await?;
+            return Ok(self.framing.heartbeat());
+        }
         let event = self.assignment_event(&assignment);
         self.reported = Some(assignment);
         self.delivery = Some(delivered.number);
@@ -373,19 +381,28 @@ impl GroupStream {
             self.coordinator_term = Some(coordinator_term);
             return Ok(false);
         }
-        match self.state.broker.groups().seek(&self.group, &self.member, targets).await {
-            Ok(()) => self.coordinator_term = Some(coordinator_term),
-            // A partition was just reassigned. The next poll returns the new assignment, and the
-            // seek is retried.
-            Err(error) if error.kind == ErrorKind::NotOwner => {}
-            Err(error) => return Err(error),
+        if self.seek(targets).await? {
+            self.coordinator_term = Some(coordinator_term);
         }
         Ok(true)
     }
 
+    /// Seeks the member. Returns `false` if a partition was just reassigned, in which case the next
+    /// poll returns the new assignment.
+    async fn seek(&self, targets: Vec<(TopicPartition, SeekTo)>) -> Result<bool, Error> {
+        match self.state.broker.groups().seek(&self.group, &self.member, targets).await {
+            Ok(()) => Ok(true),
+            Err(error) if error.kind == ErrorKind::NotOwner => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Commits the positions from the client's last event id, for the partitions now assigned to
-    /// the member.
-    async fn commit_resumed(&self, assignment: &MemberAssignment) -> Result<(), Error> {
+    /// the member. Returns those that were ahead of the committed offsets.
+    async fn commit_resumed(
+        &self,
+        assignment: &MemberAssignment,
+    ) -> Result<Vec<(TopicPartition, u64)>, Error> {
         let resumed: Vec<(TopicPartition, u64)> = self
             .resume_from
             .iter()
@@ -393,7 +410,7 @@ impl GroupStream {
             .map(|(key, next)| (key.clone(), *next))
             .collect();
         if resumed.is_empty() {
-            return Ok(());
+            return Ok(resumed);
         }
         let broker = &self.state.broker;
         let partitions = resumed.iter().map(|(at, _)| at.clone()).collect();
@@ -405,7 +422,8 @@ impl GroupStream {
                 offsets.push((at, next));
             }
         }
-        self.commit(offsets).await
+        self.commit(offsets.clone()).await?;
+        Ok(offsets)
     }
 
     /// Commits the written pages if auto-commit is on and a commit is due. Returns whether a commit
