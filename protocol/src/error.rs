@@ -22,7 +22,7 @@ pub enum WriteOutcome {
 pub enum ErrorCause {
     /// The location of tiered storage, or an object in it, cannot be read.
     TieredStorage,
-    /// The request would go on if it were forced.
+    /// The request would succeed if it were forced.
     NeedsForce,
     /// The port accepts only HTTPS. The client infers this from [`PLAINTEXT_REJECTION`].
     TlsRequired,

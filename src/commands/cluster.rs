@@ -148,7 +148,7 @@ async fn balance(
 struct StopCheck {
     #[serde(flatten)]
     view: StopView,
-    /// A summary of what is in the way, and then the causes.
+    /// A summary of the obstacles, and then the causes.
     #[serde(default)]
     reasons: Vec<String>,
 }

@@ -18,7 +18,7 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 #[derive(Debug, thiserror::Error)]
 #[error("{reason}")]
 pub struct DialError {
-    /// How the attempt has failed.
+    /// The error of the attempt.
     pub cause: Cause,
     /// The description for the log.
     pub reason: String,

@@ -68,7 +68,7 @@ pub(super) struct ErrorBody<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) producer_epoch: Option<i16>,
     /// For some errors, `tiered_storage` if the tier cannot be read, or `needs_force` if a forced
-    /// request would go on.
+    /// request would succeed.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub(super) cause: Option<ErrorCause>,

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, copy};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-/// What a [`Link`] does to its connections.
+/// The faults that a [`Link`] injects into its connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     /// Forwards all bytes.

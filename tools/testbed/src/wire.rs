@@ -13,7 +13,7 @@ const CHUNK_BYTES_MAX: usize = 16 << 10;
 /// The maximum number of chunks in transit in one direction. At the limit, reading stops.
 const CHUNKS_MAX: usize = 64;
 
-/// What happens to the bytes in one direction of a connection.
+/// A hook for the bytes in one direction of a connection.
 pub trait Wire: Sync {
     /// Returns when a chunk that was just read is due, and may edit or empty it. Nothing more is
     /// read until this returns.

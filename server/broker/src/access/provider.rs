@@ -58,7 +58,7 @@ pub(super) enum TokenError {
     ProviderUnavailable,
 }
 
-/// Why the keys could not be fetched.
+/// An error in fetching the provider's signing keys.
 #[derive(Debug, thiserror::Error)]
 enum FetchError {
     #[error(transparent)]

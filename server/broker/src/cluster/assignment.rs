@@ -66,7 +66,7 @@ impl ReplicaAssignment {
     }
 }
 
-/// Why the brokers of one partition are rejected. The message follows the partition's name.
+/// An invalid replica assignment for one partition. The message follows the partition's name.
 #[derive(Debug, thiserror::Error)]
 enum InvalidReplicas {
     #[error("has {0} replicas; 1, 3 and 5 are allowed")]

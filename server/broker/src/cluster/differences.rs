@@ -26,7 +26,7 @@ const REPORTS_MAX: usize = 1000;
 /// The maximum number of differences in the report of one log.
 const REPORTED_DIFFERENCES_MAX: usize = 4;
 
-/// Why a repair from a source replica, which the messages call "it", cannot proceed.
+/// An obstacle to a repair from a source replica, which the messages call "it".
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RepairObstacle {
     #[error("it has no replica")]

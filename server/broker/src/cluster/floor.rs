@@ -20,7 +20,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between roll calls.
 const ROLL_CALL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Asks whether a broker follows this protocol. An older one fails the call as unknown, and no
+/// Checks that a broker runs 0.7.0 or later. An older one fails the call as unknown, and no
 /// other broker ever fails it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct RollCall;
@@ -42,7 +42,7 @@ impl Serve<RollCall> for Cluster {
     }
 }
 
-/// What a roll call has shown of one broker.
+/// One broker's state, according to a roll call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Presence {
     Upgraded,

@@ -1,4 +1,4 @@
-//! What remains to be compared in one log.
+//! The schedule of background comparisons for one log.
 //!
 //! Invariant: offsets that were compared without a voter stay due for that voter until it has
 //! compared them. The schedule is not stored, so a new leader begins with the state and the
@@ -26,7 +26,7 @@ pub(super) struct Schedule {
     missed: BTreeMap<Member, Range<u64>>,
 }
 
-/// Why offsets are due.
+/// The reason for comparing a range of offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Reason {
     Rewritten,

@@ -6,7 +6,7 @@ const FORCE: &str = "; to go on anyway, force the discard";
 const UNCONFIRMED: &str =
     "the damaged entries may be intact on a replica or in a tier that could not be read";
 
-/// Why a replica has changed nothing.
+/// A replica's refusal of a discard. It has changed nothing.
 ///
 /// Between brokers, a refusal is its text. The constants above are therefore the tags of the
 /// variants, and must not change.
@@ -19,7 +19,7 @@ pub(crate) enum Refusal {
     /// A forced discard would accept the described risk.
     #[error("{0}{FORCE}")]
     Risky(String),
-    /// Not even a forced discard would go on, for the described reason.
+    /// Even a forced discard would fail, for the described reason.
     #[error("{0}")]
     Impossible(String),
 }

@@ -25,7 +25,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a lease is renewed after its last read.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Asks a leader in which groups `follower` is in sync.
+/// Requests the groups in which a leader considers `follower` in sync.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ConfirmFollower {
     follower: NodeId,

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 /// How long the leaders may take. It is short, because the result only annotates another answer.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Asks a broker which of these partitions it leads and are held back.
+/// Requests the partitions that a broker leads and that open transactions hold back.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetHeldBack(Vec<GroupId>);
 

@@ -13,7 +13,7 @@ use server_core::tasks::boxed;
 use server_core::transaction::TransactionalId;
 use tokio::time::Instant;
 
-/// Asks a partition's leader for its history.
+/// Requests a partition's leader epochs and offsets from its leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetHistory;
 
@@ -26,7 +26,7 @@ impl Call for GetHistory {
     }
 }
 
-/// Asks a partition's leader for its history and its transactions.
+/// Requests a partition's leader epochs, offsets and transactions from its leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetTransactionHistory {
     lists_open: bool,

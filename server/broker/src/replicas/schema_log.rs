@@ -86,7 +86,7 @@ struct LogIdentity {
     recovered_from: Option<Member>,
 }
 
-/// Asks the controller for a revision that covers every metadata change acknowledged so far.
+/// Requests the controller's revision, which covers every acknowledged metadata change.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetRevision;
 

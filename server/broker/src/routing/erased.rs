@@ -14,7 +14,7 @@ use std::io;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What the methods of [`Call`] state about one call.
+/// The routing properties of one call, as the methods of [`Call`] return them.
 #[derive(Clone, Copy)]
 pub(super) struct Properties {
     pub(super) kind: u8,

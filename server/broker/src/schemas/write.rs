@@ -32,7 +32,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// The pause before a change is tried again.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// Asks the leader of `_schemas` to decide and append a change.
+/// A registry change, which the leader of `_schemas` validates and appends.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ChangeSchemas(Change);
 

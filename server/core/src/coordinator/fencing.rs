@@ -1,4 +1,4 @@
-//! The commands that tell the processes of a member apart when they are applied.
+//! The commands that fence the earlier processes of a group member.
 //!
 //! A leader checks a request before it proposes a command, but the proposal may wait while another
 //! process replaces the member. Only a check in the state machine is ordered against that

@@ -1,4 +1,4 @@
-//! What only the data of old releases needs: the rules by which their entries are applied, and the
+//! Support for the data of old releases: the rules by which their entries are applied, and the
 //! decoders of formats that are no longer written.
 //!
 //! A log is never rewritten. Replicas stop at different entries, and a new one replays from the

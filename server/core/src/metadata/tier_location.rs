@@ -1,4 +1,4 @@
-//! What the cluster has recorded about its tier location.
+//! The replicated metadata of the tier location.
 //!
 //! Copies of a cluster's disks have its id, so the id cannot tell who owns the location. The
 //! cluster therefore keeps committing new *generations* here, and writes each to the location once

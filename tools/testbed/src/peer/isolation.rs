@@ -17,7 +17,7 @@ const HOLD_MAX: Duration = Duration::from_secs(15);
 /// The maximum size of one read.
 const CHUNK_BYTES_MAX: usize = 64 << 10;
 
-/// What a proxy needs to know about a node.
+/// A node's details, as a proxy needs them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Member {
     /// The process id, unless the node is down.

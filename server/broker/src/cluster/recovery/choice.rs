@@ -250,7 +250,7 @@ impl Case {
         Choice::Continue(Source { node: *node, end: found.end, warnings, dropped })
     }
 
-    /// Returns what `other` has or had beyond the end of `source`.
+    /// Returns the data that `other` has or had beyond the end of `source`.
     fn excess(&self, other: &Replica, source: &Inspection) -> Option<Dropped> {
         let Replica { node, found, is_distrusted, .. } = other;
         let from = source.end.end;

@@ -34,7 +34,7 @@ pub struct PendingFiles {
 enum Refusal {
     #[error(transparent)]
     Invalid(Arc<io::Error>),
-    /// The description of what this node would hold against its own certificate.
+    /// The reason for which this node would reject its own certificate.
     #[error("{0}")]
     RejectsItself(String),
     #[error(
