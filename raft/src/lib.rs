@@ -12,6 +12,7 @@
 //!     ├── liveness ── heartbeats, quiescence of idle groups, failover
 //!     ├── fitness ── nodes that must not lead, or whose disks have stalled
 //!     ├── offline ── access to a group's log while the group is closed
+//!     ├── peer_log ── reads the log of another replica, for a repair
 //!     ├── adapter ── openraft's traits over `storage::Log`
 //!     └── transport ── framed TCP, one connection per class and pair of nodes
 //! ```
@@ -23,13 +24,13 @@ mod followers;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod group;
-mod healing;
 mod liveness;
 mod machine;
 mod member;
 mod node;
 mod offline;
 mod pacer;
+pub mod peer_log;
 mod prompt_commits;
 mod role;
 mod throttle;
@@ -43,19 +44,19 @@ pub use counters::{GroupCounters, PipelineCounters};
 pub use fitness::Unfit;
 pub use followers::{FollowerObserver, StoredBy};
 pub use group::capture::Captured;
+pub use group::finding::{Finding, MissingRecords};
 pub use group::handle::{Group, GroupSpec, ReplicaProgress};
-pub use group::incomplete::MissingRecords;
 pub use group::membership::{Membership, Step, StepError};
 pub use group::outcome::{Acks, Appended, NotAppended, Outcome, ReadRefused};
 pub use group::proposal::{Ordered, Payload, Proposal};
 pub use group::state::GroupHealth;
 pub use group::ticket::{ProposalObserver, ProposalProgress, Queued, Timeline};
-pub use healing::{Cut, Verdict};
 pub use machine::{Machine, NoCommands};
 pub use member::Member;
 pub use node::{Node, NodeOptions};
-pub use offline::{LastVote, read_membership, read_vote, take_over};
+pub use offline::{LastVote, read_membership, read_vote, stored_vote, take_over};
 pub use offline::{checkpoint_position, start_from};
+pub use peer_log::PeerLog;
 pub use role::Role;
 pub use storage::{
     EntryKind, Fault, FlushPolicy, GroupId, Header, Index, Offset, Position, Roll, Term,

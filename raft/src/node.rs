@@ -15,6 +15,7 @@ use crate::fitness::{Unfit, UnfitNodes};
 use crate::group::announcer::{self, LeadershipChangeLogger};
 use crate::group::budget::ProposalBudget;
 use crate::group::divergence::Divergence;
+use crate::group::doubt;
 use crate::group::incomplete::receive_gap_report;
 use crate::group::loss::LostEntries;
 use crate::group::round;
@@ -22,13 +23,13 @@ use crate::group::service::{reject, serve};
 use crate::group::stall::PendingAppends;
 use crate::group::state::{ForcedPacing, Inner as GroupInner};
 use crate::group::supervisor::{PREFERRED_LEADER_TIMEOUT, supervise};
-use crate::healing::{self, Cut, Doubt, Healing, Verdict};
 use crate::liveness::heartbeat::Heartbeat;
 use crate::liveness::quiescence::Quiescence;
 use crate::liveness::replica::ReplicaLiveness;
 use crate::liveness::{claims, failover, ticker};
 use crate::offline::{bootstrap, take_over};
 use crate::pacer::Pacer;
+use crate::peer_log::{self, PeerLog};
 use crate::throttle::CatchUpRateLimiters;
 use crate::transport::{
     ClusterSecret, ConnectionClass, Endpoint, HEARTBEAT_INTERVAL, Handler, HandlerResult,
@@ -212,7 +213,7 @@ impl Handler for GroupRegistry {
                 let Request { from, group: id, body, .. } = request;
                 return match self.store.upgrade().filter(|_| self.may_replicate(id, from)) {
                     Some(store) => {
-                        Box::pin(healing::serve(&store, id, self.group(id), &body)).await
+                        Box::pin(peer_log::serve(&store, id, self.group(id), &body)).await
                     }
                     None => Ok(reject(format!("node {from} has no replica of group {id}"))),
                 };
@@ -400,15 +401,15 @@ impl Node {
             replica.differences.send_replace(Differences::load(&store, id)?);
             // Check for lost entries before openraft overwrites the recorded commit position.
             let lost_entries = LostEntries::detect(&replica.log)?;
-            let doubt = Doubt::detect(&replica.log, flush)?;
-            replica.set_doubted(doubt.map(|doubt| doubt.last));
+            let doubt = doubt::detect(&replica.log)?;
+            replica.set_doubt(doubt, Vec::new());
             let machine = StateMachine::recover(&replica, machine)?;
             replica.verify_unapplied()?;
             Ok((replica, machine, lost_entries, doubt, is_new))
         })
         .await?;
-        if let Some(message) = lost_entries.describe() {
-            tracing::warn!(group = %id, node = %options.id, "{}: {message}", spec.name);
+        if let Some(finding) = lost_entries.finding() {
+            tracing::warn!(group = %id, node = %options.id, "{}: {finding}", spec.name);
         }
         let closing = self.inner.closing.child_token();
         let network = Network {
@@ -433,7 +434,7 @@ impl Node {
         let raft = RaftHandle::new(raft);
         let group = self.new_group(&spec, raft, replica, lost_entries, is_new, closing);
         registry.groups.write().expect(UNPOISONED).insert(id, group.clone());
-        let resolving = doubt.map(|doubt| doubt.resolve(group.clone()).boxed());
+        let resolving = doubt.map(|last| doubt::resolve(group.clone(), last).boxed());
         let supervisor = supervise(Arc::clone(&group.inner), spec.voters, is_new, resolving);
         task.start(Arc::clone(&self.inner.counters), tasks.track_future(supervisor));
         Ok(group)
@@ -576,26 +577,29 @@ impl Node {
         ids
     }
 
-    /// Makes one attempt to repair a group's log from its replicas on `peers`. The local one,
-    /// `own`, may be running, stopped or unable to open.
-    pub fn heal<'a>(
-        &'a self,
-        id: GroupId,
-        own: Member,
-        peers: &'a [Member],
-        cut: Cut,
-    ) -> BoxFuture<'a, io::Result<Verdict>> {
-        async move {
-            // A log must not be cut under a core. Only such a repair delays opening and removal.
-            let is_stopped = || self.group(id).is_none_or(|it| it.health() != GroupHealth::Running);
-            let mut guard = None;
-            if cut != Cut::Never && is_stopped() {
-                guard = Some(self.inner.registry.lock_group(id).await).filter(|_| is_stopped());
-            }
-            let healing = Healing::new(&self.inner.store, &self.inner.transport, id, own);
-            healing.run(peers, if guard.is_some() { cut } else { Cut::Never }).await
+    /// Returns the reason why a group has failed to open or has stopped.
+    pub fn failure(&self, id: GroupId) -> Option<String> {
+        if let Some(GroupHealth::Broken(reason)) = self.group(id).map(|group| group.health()) {
+            return Some(reason);
         }
-        .boxed()
+        let failures = self.inner.registry.open_failures.lock().expect(UNPOISONED);
+        failures.get(&id).map(|(reason, _)| reason.clone())
+    }
+
+    /// Returns the local replica of a group if it runs.
+    pub fn running(&self, id: GroupId) -> Option<Group> {
+        self.group(id).filter(|group| group.health() == GroupHealth::Running)
+    }
+
+    /// Returns the log of a group's replica on another node.
+    pub fn peer_log(&self, id: GroupId, node: NodeId) -> PeerLog {
+        PeerLog::new(self.inner.transport.clone(), node, id)
+    }
+
+    /// Keeps a replica from being opened or removed, so that its log can be cut. Returns `None` if
+    /// it runs.
+    pub async fn lock_stopped(&self, id: GroupId) -> Option<OwnedMutexGuard<()>> {
+        Some(self.inner.registry.lock_group(id).await).filter(|_| self.running(id).is_none())
     }
 
     /// Stops a replica with a damaged log and transfers its leadership, provided that the other

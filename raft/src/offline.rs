@@ -58,7 +58,7 @@ pub fn read_vote(log: &Log) -> io::Result<Option<LastVote>> {
 }
 
 /// Returns the last vote of a replica whose log need not open.
-pub(crate) fn stored_vote(
+pub fn stored_vote(
     store: &storage::Store,
     group: storage::GroupId,
 ) -> io::Result<Option<LastVote>> {

@@ -3,6 +3,7 @@
 
 use super::compare::{self, CompareArgs};
 use super::declaration::{self, ApplyArgs, ExportArgs};
+use super::diagnose::{self, DiagnoseArgs};
 use super::moves::{WaitFlag, await_moves, format_planned_moves};
 use super::what_if::{self, WhatIfArgs};
 use crate::cli::exit::Exit;
@@ -37,6 +38,11 @@ pub(crate) enum ClusterCommand {
     /// its own. Exits with code 7 if anything would stop or a repair would lack disk space, and
     /// with code 1 if the space is unknown.
     WhatIf(WhatIfArgs),
+    /// Explain what is wrong with a partition, and how to continue; if anything is, exit with code 7
+    ///
+    /// Names the finding, the event that Ottla waits for, and the command that would continue
+    /// without it, with the data that this would give up. Changes nothing.
+    Diagnose(DiagnoseArgs),
     /// Compare the replicas of every log, or repair them; if any differ, exit with code 7
     Compare(CompareArgs),
     /// Move replicas to less loaded brokers; the cluster also does this automatically when it is
@@ -95,6 +101,7 @@ pub(crate) async fn run(
         ClusterCommand::SafeToStop(args) => safe_to_stop(args, client, output).await,
         ClusterCommand::WhatIf(args) => what_if::run(&args, client, output).await,
         ClusterCommand::Balance(args) => balance(args, client, output).await,
+        ClusterCommand::Diagnose(args) => diagnose::run(&args, client, output).await,
         ClusterCommand::Compare(args) => compare::run(args, client, output).await,
         ClusterCommand::Export(args) => declaration::export(&args, client, output).await,
         ClusterCommand::Apply(args) => declaration::apply(&args, client, output).await,

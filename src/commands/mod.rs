@@ -15,6 +15,7 @@ pub(crate) mod copy_args;
 pub(crate) mod declaration;
 pub(crate) mod demo;
 pub(crate) mod dev;
+mod diagnose;
 pub(crate) mod doctor;
 pub(crate) mod events;
 mod exposure;

@@ -45,6 +45,15 @@ impl Hole {
         runs
     }
 
+    /// Names the offsets of the hole, or its entries if it has no offsets.
+    pub fn subject(&self) -> String {
+        if self.offsets.is_empty() {
+            format!("entries {} to {}", self.entries.start, self.entries.end.get() - 1)
+        } else {
+            format!("offsets {} to {}", self.offsets.start, self.offsets.end.get() - 1)
+        }
+    }
+
     /// Returns an entry without content that can take the place of the one at `index`. The first
     /// stand-ins are emptied batches that span the offsets, and the others are blank.
     pub fn stand_in(&self, index: Index) -> StoredEntry {
@@ -73,21 +82,7 @@ impl Hole {
 
 impl fmt::Display for Hole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.offsets.is_empty() {
-            write!(
-                f,
-                "entries {} to {} are damaged",
-                self.entries.start,
-                self.entries.end.get() - 1
-            )
-        } else {
-            write!(
-                f,
-                "offsets {} to {} are damaged",
-                self.offsets.start,
-                self.offsets.end.get() - 1
-            )
-        }
+        write!(f, "{} are damaged", self.subject())
     }
 }
 
@@ -117,16 +112,21 @@ impl Damage {
         self.holes.is_empty() && self.tail.is_none()
     }
 
+    /// Returns the holes, with adjacent ones joined.
+    pub fn runs(&self) -> Vec<Hole> {
+        Hole::join(&self.holes)
+    }
+
     /// Returns the adjacent holes that no intact entry of `log` follows, joined into one.
     pub fn at_end(&self, log: &Outline) -> Option<Hole> {
-        let last = Hole::join(&self.holes).pop()?;
+        let last = self.runs().pop()?;
         log.last().is_none_or(|end| end.index < last.entries.end).then_some(last)
     }
 }
 
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ranges = Hole::join(&self.holes);
+        let ranges = self.runs();
         let mut parts: Vec<String> =
             ranges.iter().take(DESCRIBED_MAX).map(Hole::to_string).collect();
         if ranges.len() > DESCRIBED_MAX {

@@ -191,11 +191,16 @@ impl Store {
             return Ok((None, None));
         }
         self.pin(group).with(|log| {
-            if let AnyLog::Open(core) = &log {
-                let state = Log { core: Arc::clone(core) }.state();
-                return Ok((state.last.map(|last| (last.index.next(), state.next_offset)), None));
-            }
-            let damage = log.examine()?;
+            let damage = match log {
+                AnyLog::Unopened(log) => log.examine()?,
+                AnyLog::Open(core) => {
+                    let state = Log { core }.state();
+                    return Ok((
+                        state.last.map(|last| (last.index.next(), state.next_offset)),
+                        None,
+                    ));
+                }
+            };
             let tail = damage.tail.map(|it| format!("offsets from {} on are missing", it.offset));
             Ok((damage.holes.last().map(|hole| (hole.entries.end, hole.offsets.end)), tail))
         })

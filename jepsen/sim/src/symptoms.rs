@@ -129,6 +129,11 @@ const TABLE: &[(&str, &[Symptoms])] = &[
     ("spread-not-restored", &[&["is in too few of the"]]),
     ("healed-from-other-history", &[&["wrong data is served", "replicas differ"]]),
     ("votes-below-floor", &[&["data is lost silently", "wrong data is served"]]),
+    (
+        "headers-unverified applied-past-hole",
+        &[&["a retry is stored twice", "a retry is rejected", "wrong data is served"]],
+    ),
+    ("compaction-undone", &[&["wrong data is served"]]),
     ("packs-lost-unseen", &[&["replicas differ"]]),
 ];
 

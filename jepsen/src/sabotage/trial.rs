@@ -563,7 +563,11 @@ mod tests {
 
     /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`,
     /// they are detected by the simulation, a test of `raft`, and integration tests.
-    const DETECTED_ELSEWHERE: [Bug; 47] = [
+    const DETECTED_ELSEWHERE: [Bug; 51] = [
+        Bug::AbortEndsAtStandIn,
+        Bug::HeadersUnverified,
+        Bug::CompactionUndone,
+        Bug::AppliedPastHole,
         Bug::HealedFromOtherHistory,
         Bug::VotesBelowFloor,
         Bug::PacksLostUnseen,

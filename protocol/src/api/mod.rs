@@ -5,6 +5,7 @@ mod cluster;
 mod comparison;
 mod copy;
 mod counts;
+mod diagnosis;
 mod failures;
 mod group;
 mod health;
@@ -34,6 +35,7 @@ pub use copy::{
     RefusedGroup, TokenCredential, TopicReport, UserCredentials,
 };
 pub use counts::{RecordCount, RecordCounts};
+pub use diagnosis::{Advice, Diagnosis, ReplicaDiagnosis, Standing};
 pub use failures::{FailureReport, FailureScenario, RepairOutlook};
 pub use group::{
     CommittedOffset, GroupSummary, GroupView, LagView, MemberView, PlaceView, ResetRow,

@@ -121,8 +121,13 @@ impl Difference {
 
 impl Differences {
     /// Loads the differences of a replica, whose log need not open.
-    pub(crate) fn load(store: &Store, group: GroupId) -> io::Result<Self> {
+    pub fn load(store: &Store, group: GroupId) -> io::Result<Self> {
         Ok(Remains::of(store.state(), group).note(Note::Differences)?.unwrap_or_default())
+    }
+
+    /// Returns the one of two values that was edited last.
+    pub fn newer(self, other: Self) -> Self {
+        if other.revision > self.revision { other } else { self }
     }
 
     /// Returns whether no difference is known.
@@ -206,37 +211,6 @@ impl Differences {
             }
         };
         self.found.iter().any(overlaps) && self.is_distrusted(member)
-    }
-
-    /// Returns whether `receiver` must not take the records at `offsets` from `source`. The copy
-    /// would strengthen a side that is distrusted, or decide a tie between the two.
-    pub fn forbids_copy(&self, source: Member, receiver: Member, offsets: &Range<u64>) -> bool {
-        // The caller's metadata may predate the replica that was compared.
-        let is_same = |listed: &Member, member: Member| {
-            listed.node == member.node && listed.incarnation >= member.incarnation
-        };
-        let forbids = |difference: &Difference| {
-            let side_of = |member| {
-                let mut sides = difference.sides.iter();
-                sides.find(|side| side.members.iter().any(|listed| is_same(listed, member)))
-            };
-            let Some(side) = side_of(source) else { return false };
-            if !self.condemned.is_empty() {
-                self.condemned.iter().any(|listed| is_same(listed, source))
-            } else if difference.sides.iter().any(|side| side.is_outvoted) {
-                side.is_outvoted
-            } else {
-                side_of(receiver).is_some_and(|own| own != side)
-            }
-        };
-        let overlaps = |difference: &&Difference| match &difference.subject {
-            // The entries of a replica with a wrong state are compared separately.
-            Subject::State => false,
-            Subject::Records(differing) => {
-                differing.start < offsets.end && offsets.start < differing.end
-            }
-        };
-        !offsets.is_empty() && self.found.iter().filter(overlaps).any(forbids)
     }
 
     /// Returns a replica whose version would be lost if only `voters` remained, unless an operator
@@ -335,35 +309,6 @@ mod tests {
             (1, 0..99, false),
         ] {
             assert_eq!(known().forbids_read(Member::initial(NodeId(node)), &offsets), is_forbidden);
-        }
-    }
-
-    #[test]
-    fn no_replica_copies_differing_records_from_a_distrusted_or_tied_side() {
-        let member = |node| Member::initial(NodeId(node));
-        let mut tie = known();
-        tie.found[0].sides[1].is_outvoted = false;
-        let overruled = Differences { condemned: members(&[1, 2]), ..known() };
-        let state = Difference { subject: Subject::State, ..difference(0..0) };
-        let state = Differences { found: vec![state], ..known() };
-        for (case, differences, source, offsets, is_forbidden) in [
-            ("outvoted", known(), member(3), 19..21, true),
-            ("other offsets", known(), member(3), 20..21, false),
-            ("an entry without records", known(), member(3), 15..15, false),
-            ("the majority", known(), member(2), 19..21, false),
-            ("not compared", known(), member(4), 19..21, false),
-            ("rebuilt since", known(), member(3).successor(), 19..21, false),
-            ("the other side of a tie", tie.clone(), member(3), 19..21, true),
-            ("the own side of a tie", tie, member(2), 19..21, false),
-            ("condemned", overruled.clone(), member(2), 19..21, true),
-            ("the source of a repair", overruled, member(3), 19..21, false),
-            ("only the state differs", state, member(3), 19..21, false),
-        ] {
-            assert_eq!(
-                differences.forbids_copy(source, member(1), &offsets),
-                is_forbidden,
-                "{case}"
-            );
         }
     }
 

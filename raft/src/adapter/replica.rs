@@ -9,7 +9,7 @@ use crate::adapter::pipeline::Window;
 use crate::adapter::promotion::Promotions;
 use crate::followers::{FollowerObserver, Followers};
 use crate::prompt_commits::PromptCommits;
-use crate::{Machine, Member, Watermark};
+use crate::{Machine, Member, NodeId, Watermark};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -60,10 +60,11 @@ pub(crate) struct Replica {
     /// Whether the core stopped at damage, which may have been repaired since.
     pub(crate) is_stopped_by_damage: AtomicBool,
     /// The position below which this replica accepts no log in an election, including its own,
-    /// because it has [lost entries](crate::healing) that it may have acknowledged.
+    /// because it has lost entries that it may have acknowledged.
     floor: Option<Position>,
-    /// A further floor, while a [doubt](crate::healing::Doubt) about the end of the log lasts.
-    doubted: Mutex<Option<Position>>,
+    /// A further floor, while a [doubt](crate::group::doubt) about the end of the log lasts, and the
+    /// voters that have not reported.
+    doubt: Mutex<(Option<Position>, Vec<NodeId>)>,
 }
 
 /// The durable checkpoints of a replica. One lock covers both fields, so that the checkpoint at the
@@ -108,7 +109,7 @@ impl Replica {
             is_saving_vote: AtomicBool::new(false),
             is_stopped_by_damage: AtomicBool::new(false),
             floor: None,
-            doubted: Mutex::default(),
+            doubt: Mutex::default(),
         }
     }
 
@@ -121,7 +122,7 @@ impl Replica {
     /// Returns the floor while the log is below it. An entry of a later term, as from a new leader
     /// or a recovery, is always above it.
     pub(crate) fn unreached_floor(&self) -> Option<Position> {
-        let doubted = *self.doubted.lock().expect(UNPOISONED);
+        let doubted = self.doubt.lock().expect(UNPOISONED).0;
         self.floor.max(doubted).filter(|floor| self.log.state().last < Some(*floor))
     }
 
@@ -130,13 +131,21 @@ impl Replica {
         self.floor.filter(|floor| self.log.state().last < Some(*floor))
     }
 
-    pub(crate) fn set_doubted(&self, floor: Option<Position>) {
-        *self.doubted.lock().expect(UNPOISONED) = floor;
+    pub(crate) fn set_doubt(&self, floor: Option<Position>, silent: Vec<NodeId>) {
+        *self.doubt.lock().expect(UNPOISONED) = (floor, silent);
+    }
+
+    /// Returns the voters that have not reported since the replica's log became doubtful.
+    pub(crate) fn silent_voters(&self) -> Vec<NodeId> {
+        self.doubt.lock().expect(UNPOISONED).1.clone()
     }
 
     /// Verifies the sealed entries that are not applied yet, so that a replica does not win an
     /// election only to stop at them. Blocks on the disk.
     pub(crate) fn verify_unapplied(&self) -> io::Result<()> {
+        if storage::planted!(AppliedPastHole) {
+            return Ok(());
+        }
         let next = self.watermark.borrow().applied.map_or(Index::ZERO, Index::next);
         let end = self.log.sealed_from(next).last().map_or(next, |last| last.next());
         self.log.verify(next..end)

@@ -8,6 +8,7 @@
 //! - acknowledges no heartbeat, so it is not in sync and serves no reads;
 //! - differs in every comparison, so only an operator's repair replaces it.
 
+use super::finding::Finding;
 use std::sync::{Mutex, MutexGuard};
 use storage::Index;
 
@@ -35,14 +36,8 @@ impl Divergence {
         self.entry().is_some()
     }
 
-    /// Describes the divergence for health reports and log messages.
-    pub(crate) fn describe(&self) -> Option<String> {
-        let committed = (*self.entry())?;
-        Some(format!(
-            "the other replicas have lost its committed entry {committed}, so it cannot follow \
-             them; save its records with `ottla log dump`, and then repair it with `ottla \
-             cluster compare --repair-from`"
-        ))
+    pub(crate) fn finding(&self) -> Option<Finding> {
+        self.entry().map(Finding::Diverged)
     }
 
     fn entry(&self) -> MutexGuard<'_, Option<Index>> {

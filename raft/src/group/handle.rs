@@ -1,5 +1,6 @@
 //! A handle to one Raft group on this node.
 
+use super::finding::{Finding, UNKNOWN_END};
 use super::proposal::{
     Ordered, Payload, Proposal, Request, enqueue, leading_term, propose_sequence,
 };
@@ -194,12 +195,17 @@ impl Group {
         }
     }
 
-    /// Describes the committed entries that were missing from this replica's log when it was
-    /// opened, those that the other replicas have lost, or the records that it still lacks after
-    /// catching up. Returns `None` once they are recovered.
-    pub fn loss(&self) -> Option<String> {
-        let entries = self.inner.divergence.describe().or_else(|| self.inner.loss.describe());
-        entries.or_else(|| self.describe_lasting_gap())
+    /// Returns the most severe finding about entries or records that this replica lacks, or that
+    /// only it has. A doubt counts only while it keeps the group from having a leader.
+    pub fn loss(&self) -> Option<Finding> {
+        let inner = &self.inner;
+        let doubt = || {
+            let floor = inner.replica.unreached_floor().filter(|_| self.live_leader().is_none())?;
+            let last = (floor != UNKNOWN_END).then_some(floor.index);
+            Some(Finding::Doubtful { last, silent: inner.replica.silent_voters() })
+        };
+        let entries = inner.divergence.finding().or_else(doubt).or_else(|| inner.loss.finding());
+        entries.or_else(|| self.reported_gap().map(Finding::Incomplete))
     }
 
     /// Returns the follower that most recently lost entries it had acknowledged to this leader, and

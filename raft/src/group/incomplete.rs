@@ -10,6 +10,7 @@
 //! An incomplete replica still votes and stores entries, because its Raft log is intact. A leader
 //! that a comparison has [distrusted](crate::adapter::differences) hands over in the same way.
 
+use super::finding::MissingRecords;
 use super::handle::Group;
 use super::state::Inner;
 use crate::adapter::codec::RpcKind;
@@ -17,7 +18,6 @@ use crate::adapter::config::{LogId, Vote};
 use crate::adapter::gap::GapReport;
 use crate::transport::{ConnectionClass, HandlerResult, ProtocolViolation};
 use crate::{Member, NodeId, ReplicaProgress, Role};
-use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,17 +26,6 @@ use tokio::time::{Instant, sleep};
 
 /// The interval at which an incomplete leader looks for a successor.
 const HAND_OVER_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The records that a replica lacks at the start of its log.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MissingRecords {
-    /// The offsets of the records.
-    pub offsets: Range<Offset>,
-    /// The other voters that may have some of them. `None` on a follower.
-    pub holders: Option<Vec<NodeId>>,
-    /// The holder to which the leader hands over.
-    pub successor: Option<NodeId>,
-}
 
 impl MissingRecords {
     /// Selects the holders and the successor, given each follower and the end of its gap.
@@ -54,24 +43,6 @@ impl MissingRecords {
     /// Returns whether every voter is known to lack the records.
     pub fn is_lost_everywhere(&self) -> bool {
         self.holders.as_ref().is_some_and(Vec::is_empty)
-    }
-}
-
-impl fmt::Display for MissingRecords {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Range { start, end } = self.offsets;
-        write!(formatter, "offsets {start} to {} are missing ", end.get() - 1)?;
-        match self.holders.as_deref() {
-            None => write!(formatter, "on this replica"),
-            Some([]) => write!(
-                formatter,
-                "on every replica; to accept the loss, trim the partition before offset {end}"
-            ),
-            Some(holders) => {
-                let holders: Vec<String> = holders.iter().map(NodeId::to_string).collect();
-                write!(formatter, "on the leader; node {} may have them", holders.join(" or "))
-            }
-        }
     }
 }
 
@@ -106,11 +77,10 @@ impl Group {
         (missing.holders.is_some() || self.inner.replica.gap.is_lasting()).then_some(missing)
     }
 
-    /// Describes the lasting gap. With other storage, only the machine's owner can determine
-    /// whether its records are lost.
-    pub(super) fn describe_lasting_gap(&self) -> Option<String> {
-        let missing = self.lasting_gap().filter(|_| !self.inner.replica.gap.is_offloading())?;
-        Some(missing.to_string())
+    /// Returns the lasting gap. With other storage, only the machine's owner can determine whether
+    /// its records are lost.
+    pub(super) fn reported_gap(&self) -> Option<MissingRecords> {
+        self.lasting_gap().filter(|_| !self.inner.replica.gap.is_offloading())
     }
 
     fn is_fit_to_lead(&self) -> bool {
@@ -147,8 +117,8 @@ pub(super) async fn hand_over_continually(inner: &Arc<Inner>) {
 }
 
 async fn hand_over(group: &Group, role: Role) {
-    if let Some(description) = group.describe_lasting_gap() {
-        tracing::error!(group = %group.id(), "{}: {description}", group.name());
+    if let Some(missing) = group.reported_gap() {
+        tracing::error!(group = %group.id(), "{}: {missing}", group.name());
     }
     while group.role() == role && !group.is_fit_to_lead() {
         if let Some(successor) = group.fit_successor() {

@@ -10,6 +10,7 @@
 //! | contains the same entry, or was purged beyond it | none |
 //! | contains a different entry | the entries were replaced, and their records are permanently lost |
 
+use super::finding::Finding;
 use std::sync::{Mutex, MutexGuard};
 use storage::{Index, Log, Position};
 
@@ -58,26 +59,19 @@ impl LostEntries {
             *self.state() = LogLossState::None;
         } else {
             *self.state() = LogLossState::Replaced { from, committed };
-            if let Some(message) = self.describe() {
-                tracing::error!(group = %log.group(), "{name}: {message}");
+            if let Some(finding) = self.finding() {
+                tracing::error!(group = %log.group(), "{name}: {finding}");
             }
         }
     }
 
-    /// Describes the loss for health reports and log messages.
-    pub(crate) fn describe(&self) -> Option<String> {
-        match *self.state() {
-            LogLossState::None => None,
-            LogLossState::Missing { from, committed } => Some(format!(
-                "its log ended before entry {from}, although entries up to {} were committed; \
-                 waiting to recover them from another replica",
-                committed.index
-            )),
-            LogLossState::Replaced { from, committed } => Some(format!(
-                "committed entries {from} to {} are lost: they were replaced by other entries",
-                committed.index
-            )),
-        }
+    pub(crate) fn finding(&self) -> Option<Finding> {
+        let (from, committed, is_replaced) = match *self.state() {
+            LogLossState::None => return None,
+            LogLossState::Missing { from, committed } => (from, committed, false),
+            LogLossState::Replaced { from, committed } => (from, committed, true),
+        };
+        Some(Finding::Short { from, to: committed.index, is_replaced })
     }
 
     fn state(&self) -> MutexGuard<'_, LogLossState> {

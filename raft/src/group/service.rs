@@ -186,7 +186,7 @@ async fn refuse(
 ) -> HandlerResult {
     let Some(committed) = lacking else { return with_group_name(group, Err(violation)) };
     if group.divergence.record(position(&committed).index)
-        && let Some(message) = group.divergence.describe()
+        && let Some(message) = group.divergence.finding()
     {
         tracing::error!(group = %group.id, "{}: {message}", group.name);
     }

@@ -2,7 +2,8 @@
 
 use crate::harness::{Cluster, test_deadline, wait_until};
 use raft::{
-    FlushPolicy, Group, GroupHealth, GroupId, NodeId, NotAppended, Outcome, ProposalProgress,
+    Finding, FlushPolicy, Group, GroupHealth, GroupId, NodeId, NotAppended, Outcome,
+    ProposalProgress,
 };
 use raft_testkit::invariants;
 use raft_testkit::workload::records;
@@ -70,8 +71,11 @@ async fn replica_reports_missing_committed_entries_until_recovered() {
 
     cluster.start(victim).await;
     let group = cluster.group(victim, 1);
-    let message = group.loss().unwrap();
-    assert!(message.contains("waiting to recover them from another replica"), "{message}");
+    let awaits = async |nodes: &[NodeId]| {
+        matches!(group.loss()?, Finding::Doubtful { silent, .. } if silent == nodes).then_some(())
+    };
+    let others = [NodeId(2), NodeId(3)];
+    wait_until("it names the voters that it waits for", async || awaits(&others).await).await;
     cluster.start(NodeId(2)).await;
     cluster.start(NodeId(3)).await;
     wait_until("it has all entries again", async || group.loss().is_none().then_some(())).await;
@@ -116,7 +120,7 @@ async fn a_replica_keeps_and_reports_a_committed_entry_that_the_leader_has_lost(
 
     cluster.start(NodeId(3)).await;
     let group = cluster.group(NodeId(3), 1);
-    let message = wait_until("the loss is reported", async || group.loss()).await;
+    let message = wait_until("the loss is reported", async || group.loss()).await.to_string();
     assert!(message.starts_with("the other replicas have lost"), "{message}");
     assert_eq!(cluster.values(NodeId(3), 1).await, ["lost"]);
     let known_leader = async || group.leader().filter(|_| group.role().term() > lost_in);
@@ -162,7 +166,7 @@ async fn overwritten_committed_entries_are_reported_as_permanently_lost() {
     cluster.produce(1, &["later"]).await;
     let group = cluster.group(NodeId(1), 1);
     let message = wait_until("the loss is reported", async || {
-        group.loss().filter(|message| message.contains("replaced by other entries"))
+        Some(group.loss()?.to_string()).filter(|it| it.contains("replaced by other entries"))
     })
     .await;
     assert!(message.contains("are lost"), "{message}");

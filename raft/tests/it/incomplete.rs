@@ -138,7 +138,7 @@ async fn an_incomplete_replica_is_out_of_sync_and_hands_over_when_elected() {
     lose_packs(&mut cluster, incomplete).await;
 
     let replica = cluster.group(incomplete, 1);
-    let loss = wait_until("the replica names its loss", async || replica.loss()).await;
+    let loss = wait_until("the replica names its loss", async || replica.loss()).await.to_string();
     assert!(loss.starts_with("offsets 0 to 23 are missing"), "{loss}");
     assert_eq!(replica.watermark().log_start, Offset::ZERO);
     replica.read(Offset::ZERO, 1).await.unwrap_err();
@@ -197,7 +197,7 @@ async fn an_incomplete_majority_keeps_the_intact_voter_until_a_trim_accepts_the_
         let leader = leader(&cluster).await;
         let step = leader.next_step(&target);
         assert!(!matches!(step, Step::Replace(_)) || leader.replicas().is_none(), "{step:?}");
-        let is_named = leader.loss()?.ends_with("node 1 may have them");
+        let is_named = leader.loss()?.to_string().ends_with("node 1 may have them");
         (is_named && step == Step::CatchUp(vec![Member::initial(leader.leader()?)])).then_some(())
     })
     .await;

@@ -5,9 +5,6 @@ use super::cluster::{
     GetDifferences, GetDisk, GetDistrusted, GetInSync, GetObstacles, GetReplicaEnds, GetStatus,
     Probe, Register,
 };
-use super::comparison::{
-    ComparePage, GetContents, GetExpiryLimit, GetStateDigest, RepairFrom, ShareDifferences,
-};
 use super::copies::{CheckClaim, GetMirrors, MirrorSessionHeartbeat};
 use super::groups::{
     BeginPoll, CheckPollDelivery, Commit, CommitForward, CommitReceived, DeleteGroup,
@@ -17,12 +14,17 @@ use super::groups::{
 };
 use super::lag::{GetFirstReads, ShareReadStarts};
 use super::limits::GetLimits;
-use super::loss::{DiscardEntries, HealAt, SettleLoss};
 use super::monitor::{GetActivity, GetEventHistory, GetLagHistory, GetSavedSamples};
 use super::queues::{
     Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetRecordProgress,
     GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
 };
+use super::repair::compare::{
+    ComparePage, GetContents, GetExpiryLimit, GetStateDigest, RepairFrom, ShareDifferences,
+};
+use super::repair::diagnose::Diagnose;
+use super::repair::discard::{DiscardEntries, HealAt, SettleLoss};
+use super::repair::recover::InspectReplicas;
 use super::replicas::{
     AppendBatch, AppendKeyed, AppendLetter, ClaimKey, ConfirmFollower, CopyBatches,
     CopyTransactions, CountRecords, DiskTopics, EndCopied, FetchBatches, FindKey, FindOldest,
@@ -157,6 +159,7 @@ pub const CALLS: &[Row] = &[
     codec::<GetExpiryLimit>(),
     codec::<ComparePage>(),
     codec::<RepairFrom>(),
+    codec::<Diagnose>(),
     codec::<GetDifferences>(),
     codec::<GetDistrusted>(),
     codec::<GetDisk>(),

@@ -17,8 +17,7 @@
 //!     ├── queues   ── work queues, which Kafka clients know as share groups
 //!     ├── schemas  ── the schema registry
 //!     ├── tiering  ── uploads old records to a bucket, and removes unused objects
-//!     ├── comparison ── compares the replicas of each log, and repairs them
-//!     ├── loss     ── names the entries of which no copy is left, and discards them
+//!     ├── repair   ── finds, explains and repairs damaged and differing replicas
 //!     ├── monitor  ── events, traffic of topics, lag of consumer groups
 //!     └── maintenance ── replica reconciliation, preferred-leader election, retention
 //!
@@ -32,15 +31,12 @@
 
 mod access;
 mod cluster;
-mod comparison;
 mod copies;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod groups;
-mod healing;
 mod lag;
 mod limits;
-mod loss;
 mod maintenance;
 mod memory;
 mod metrics;
@@ -49,6 +45,7 @@ mod periodic;
 mod planner;
 mod queues;
 mod read;
+mod repair;
 mod replicas;
 mod routing;
 mod schemas;
@@ -67,10 +64,8 @@ pub use cluster::{
     Cluster, ClusterBootstrap, Created, LedPartition, MetadataQuorum, MoveRequest, NewTopic,
     PartitionMove, ReplicaAssignment, Unready, UnreadyPart,
 };
-pub use cluster::{MetadataRecovery, MetadataReport, check_rejoin, rejoin_metadata, unknown_logs};
-pub use cluster::{QUEUE_TOPICS_MAX, REPLICATION_FACTORS, record_recovery};
+pub use cluster::{QUEUE_TOPICS_MAX, REPLICATION_FACTORS};
 pub use cluster::{connections_max, descriptor_limit};
-pub use comparison::Comparisons;
 pub use copies::Copies;
 pub use groups::{
     AUTO_COMMIT, AUTO_OFFSET_RESET, ClassicError, ClassicSession, CommitOffsets, ConsumerGroups,
@@ -80,7 +75,6 @@ pub use groups::{
 pub use groups::{FIRST_EPOCH, member_host};
 pub use lag::{ConnectionReads, ReadStarts};
 pub use limits::LimitUse;
-pub use loss::{AcceptedLoss, Losses};
 pub use metrics::Metrics;
 pub use monitor::{EventGap, EventPosition, GapReason, Timeline};
 pub use monitor::{LAG_SERIES_MAX, Monitor, RequestView};
@@ -92,6 +86,11 @@ pub use queues::{
 pub use read::{
     DecodedText, PageMatcher, PartitionReadResult, RecordFilter, SearchConditions, SearchStep,
     TopicFetch, TopicSearch, long_poll,
+};
+pub use repair::Repairs;
+pub use repair::discard::AcceptedLoss;
+pub use repair::recover::{
+    MetadataRecovery, MetadataReport, check_rejoin, record_recovery, rejoin_metadata, unknown_logs,
 };
 pub use replicas::EndCopied;
 pub use replicas::KeyedRequest;
@@ -139,8 +138,7 @@ struct BrokerComponents {
     queues: Arc<Queues>,
     schemas: Schemas,
     tiering: Arc<Tiering>,
-    losses: Arc<Losses>,
-    comparisons: Arc<Comparisons>,
+    repairs: Arc<Repairs>,
     access: Arc<Access>,
     monitor: Arc<Monitor>,
     /// The memory used by the running compaction.
@@ -181,14 +179,9 @@ impl Broker {
         &self.components.schemas
     }
 
-    /// Returns the interface for comparing and repairing replicas.
-    pub fn comparisons(&self) -> &Comparisons {
-        &self.components.comparisons
-    }
-
-    /// Returns the interface for accepting the loss of records.
-    pub fn losses(&self) -> &Arc<Losses> {
-        &self.components.losses
+    /// Returns the interface for diagnosing, comparing and repairing replicas.
+    pub fn repairs(&self) -> &Repairs {
+        &self.components.repairs
     }
 
     /// Returns the tiered storage.

@@ -4,7 +4,7 @@
 //! report those figures, and a health check collects them from all nodes.
 
 use crate::cluster::{QUEUE_PARTITIONS_MAX, QUEUES_MAX, open_replicas_max};
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use crate::{Broker, BrokerComponents};
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
@@ -226,14 +226,7 @@ impl BrokerComponents {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetLimits;
 
-impl Call for GetLimits {
-    type Reply = Vec<LimitUse>;
-    const KIND: u8 = 180;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetLimits => Vec<LimitUse>, 180, Safe);
 
 plain_messages!(GetLimits, Vec<LimitUse>);
 

@@ -5,11 +5,7 @@ use super::BrokerComponents;
 use super::cluster::{
     AwaitReconciliation, Change, CheckTlsFiles, GetBlockers, GetCertificates, GetCondition,
     GetDifferences, GetDisk, GetDistrusted, GetForks, GetInSync, GetObstacles, GetReplicaEnds,
-    GetSharedSettings, GetStatus, InspectReplicas, Probe, ReadProbe, RecreateCoordinators,
-    Register, RollCall,
-};
-use super::comparison::{
-    ComparePage, GetContents, GetExpiryLimit, GetStateDigest, RepairFrom, ShareDifferences,
+    GetSharedSettings, GetStatus, Probe, ReadProbe, RecreateCoordinators, Register, RollCall,
 };
 use super::copies::{CheckClaim, GetMirrors, MirrorSessionHeartbeat};
 use super::groups::{
@@ -20,12 +16,17 @@ use super::groups::{
 };
 use super::lag::{GetFirstReads, ShareReadStarts};
 use super::limits::GetLimits;
-use super::loss::{DiscardEntries, HealAt, SettleLoss};
 use super::monitor::{GetActivity, GetEventHistory, GetLagHistory, GetSavedSamples, Monitor};
 use super::queues::{
     Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetRecordProgress,
     GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
 };
+use super::repair::compare::{
+    ComparePage, GetContents, GetExpiryLimit, GetStateDigest, RepairFrom, ShareDifferences,
+};
+use super::repair::diagnose::Diagnose;
+use super::repair::discard::{DiscardEntries, HealAt, SettleLoss};
+use super::repair::recover::InspectReplicas;
 use super::replicas::{
     AppendBatch, AppendKeyed, AppendLetter, ClaimKey, ConfirmFollower, CopyBatches,
     CopyTransactions, CountRecords, DiskTopics, EndCopied, FetchBatches, FindKey, FindOldest,
@@ -86,7 +87,7 @@ impl PeerService {
         let groups = &*components.groups;
         let transactions = &*components.transactions;
         let queues = &*components.queues;
-        let comparisons = &*components.comparisons;
+        let repairs = &*components.repairs;
         let Request { from, disk, kind, group, body, .. } = request;
         if kind != Register::KIND && !self.peers.contains(from) {
             // Every broker informs a removed node of its removal, because that node's own metadata
@@ -190,7 +191,7 @@ impl PeerService {
             GetCondition::KIND => raw.prepare::<GetCondition>(cluster),
             GetInSync::KIND => raw.prepare::<GetInSync>(cluster),
             GetReplicaEnds::KIND => raw.prepare::<GetReplicaEnds>(cluster),
-            InspectReplicas::KIND => raw.prepare::<InspectReplicas>(cluster),
+            InspectReplicas::KIND => raw.prepare::<InspectReplicas>(repairs),
             RecreateCoordinators::KIND => raw.prepare::<RecreateCoordinators>(cluster),
             GetForks::KIND => raw.prepare::<GetForks>(cluster),
             RollCall::KIND => raw.prepare::<RollCall>(cluster),
@@ -257,19 +258,20 @@ impl PeerService {
             ReadProbe::KIND => raw.prepare::<ReadProbe>(cluster),
             GetTierStatus::KIND => raw.prepare::<GetTierStatus>(&*components.tiering),
             DiscardOffsets::KIND => raw.prepare::<DiscardOffsets>(&*components.tiering),
-            DiscardEntries::KIND => raw.prepare::<DiscardEntries>(&components.losses),
-            HealAt::KIND => raw.prepare::<HealAt>(&*components.losses),
-            SettleLoss::KIND => raw.prepare::<SettleLoss>(&*components.losses),
+            DiscardEntries::KIND => raw.prepare::<DiscardEntries>(repairs),
+            HealAt::KIND => raw.prepare::<HealAt>(repairs),
+            SettleLoss::KIND => raw.prepare::<SettleLoss>(repairs),
             ReadForLeader::KIND => raw.prepare::<ReadForLeader>(replicas),
             ForceDiscard::KIND => raw.prepare::<ForceDiscard>(&*components.tiering),
             ChangeLocation::KIND => raw.prepare::<ChangeLocation>(&*components.tiering),
             CheckLocation::KIND => raw.prepare::<CheckLocation>(&*components.tiering),
-            ShareDifferences::KIND => raw.prepare::<ShareDifferences>(comparisons),
-            GetStateDigest::KIND => raw.prepare::<GetStateDigest>(comparisons),
-            GetContents::KIND => raw.prepare::<GetContents>(comparisons),
-            GetExpiryLimit::KIND => raw.prepare::<GetExpiryLimit>(comparisons),
-            ComparePage::KIND => raw.prepare::<ComparePage>(comparisons),
-            RepairFrom::KIND => raw.prepare::<RepairFrom>(comparisons),
+            ShareDifferences::KIND => raw.prepare::<ShareDifferences>(repairs),
+            GetStateDigest::KIND => raw.prepare::<GetStateDigest>(repairs),
+            GetContents::KIND => raw.prepare::<GetContents>(repairs),
+            GetExpiryLimit::KIND => raw.prepare::<GetExpiryLimit>(repairs),
+            ComparePage::KIND => raw.prepare::<ComparePage>(repairs),
+            RepairFrom::KIND => raw.prepare::<RepairFrom>(repairs),
+            Diagnose::KIND => raw.prepare::<Diagnose>(repairs),
             GetDifferences::KIND => raw.prepare::<GetDifferences>(cluster),
             GetDistrusted::KIND => raw.prepare::<GetDistrusted>(cluster),
             GetDisk::KIND => raw.prepare::<GetDisk>(cluster),

@@ -2,13 +2,10 @@
 
 use super::access::{Access, AccessOptions};
 use super::cluster::{
-    Cluster, ClusterBootstrap, ControllerPlanning, NodeStartupOptions, VOTERS_MAX,
-    check_not_halted, finish_replacement,
+    Cluster, ClusterBootstrap, ControllerPlanning, NodeStartupOptions, VOTERS_MAX, check_not_halted,
 };
-use super::comparison::Comparisons;
 use super::copies::Copies;
 use super::groups::ConsumerGroups;
-use super::loss::Losses;
 use super::maintenance::{
     Balancer, Compactor, KeyMemory, Mover, Reconciler, RetentionEnforcer, Scrubber, count_records,
     seal_early,
@@ -22,7 +19,8 @@ use super::service::PeerService;
 use super::tiering::Tiering;
 use super::transactions::Transactions;
 use super::{Broker, BrokerComponents};
-use crate::healing::open_metadata;
+use crate::repair::recover::finish_replacement;
+use crate::repair::{Repairs, open_metadata};
 use raft::transport::{Endpoint, PeerTls};
 use raft::{ClusterSecret, GroupSpec, Node, NodeId, NodeOptions, Timing};
 use server_core::config::{Bootstrap, InitialMember, LiveConfig};
@@ -140,13 +138,14 @@ impl Broker {
         let others: Vec<NodeId> =
             known_peers.iter().map(|peer| peer.id).filter(|peer| *peer != id).collect();
         let spec = metadata_spec(&store, voters.clone());
-        let (metadata, images) = match open_metadata(&node, &spec, &software, &others).await {
-            Ok(opened) => opened,
-            Err(error) => {
-                node.shutdown().await;
-                return Err(error);
-            }
-        };
+        let (metadata, images) =
+            match open_metadata((&node, &store), &spec, &software, &others).await {
+                Ok(opened) => opened,
+                Err(error) => {
+                    node.shutdown().await;
+                    return Err(error);
+                }
+            };
         let router = Arc::new(Router::new(node, images, peers));
         let admission = Admission::new(limits.fetches_max, limits.produce_bytes_max);
         let memory = NodeMemory::new(budgets);
@@ -282,20 +281,17 @@ impl BrokerComponents {
             live.clone(),
         );
         let tiering = Arc::new(tiering);
-        let losses = Losses::new(
+        let repairs = Repairs::new(
             Arc::clone(&router),
             Arc::clone(&replicas),
-            Arc::clone(&cluster.healer),
+            Arc::clone(&cluster),
             Arc::clone(&tiering),
             tasks.clone(),
         );
-        let comparisons =
-            Comparisons::new(Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster));
         Self {
             compaction: KeyMemory::new(replicas.node_memory().budgets.compaction),
             tiering,
-            losses: Arc::new(losses),
-            comparisons: Arc::new(comparisons),
+            repairs,
             schemas: Schemas::new(Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster)),
             monitor,
             access,
@@ -340,10 +336,8 @@ impl BrokerComponents {
         tasks.spawn("mismatches", cluster().log_mismatches());
         tasks.spawn("check join", cluster().check_join());
         tasks.spawn("metadata members", cluster().maintain_metadata_group());
-        tasks.spawn("repair", cluster().run_repairs());
-        let sources = Arc::<Tiering>::clone(&self.tiering);
-        tasks.spawn("heal", Arc::clone(&self.cluster.healer).run(sources));
-        tasks.spawn("rebuild", cluster().run_rebuilds());
+        tasks.spawn("automatic moves", cluster().run_automatic_moves());
+        self.repairs.start(live.clone());
         tasks.spawn("liveness", cluster().watch_liveness(tasks.clone()));
         tasks.spawn("condition", cluster().watch_condition());
         tasks.spawn("follower leases", replicas().renew_follower_leases());
@@ -371,17 +365,13 @@ impl BrokerComponents {
             gate.await_floor().await;
             tiering.run().await;
         });
-        tasks.spawn("losses", Arc::clone(&self.losses).watch());
-        tasks.spawn("unsettled discards", Arc::clone(&self.losses).keep_settling());
-        tasks.spawn("scrub", scrubber.run(Arc::clone(&self.cluster.healer)));
-        tasks.spawn("compare", Arc::clone(&self.comparisons).run(live.clone()));
-        tasks.spawn("repair differences", Arc::clone(&self.comparisons).run_repairs());
+        tasks.spawn("scrub", scrubber.run(Arc::clone(&self.repairs)));
         tasks.spawn("count records", count_records(replicas()));
         let compactor = Compactor {
             router: router(),
             cluster: cluster(),
             replicas: replicas(),
-            comparisons: Arc::clone(&self.comparisons),
+            repairs: Arc::clone(&self.repairs),
             memory: self.compaction.clone(),
             stopping: tasks.stopping().clone(),
             live: live.clone(),

@@ -19,14 +19,19 @@ impl LostPart {
         self.offsets.start == offset || self.offsets.contains(&offset)
     }
 
-    /// Names the loss and the command that accepts it.
-    pub fn describe(&self, topic: &str, partition: u32) -> String {
+    /// Names the offsets or entries.
+    pub fn subject(&self) -> String {
         let Range { start, end } = self.offsets;
-        let subject = match end {
+        match end {
             u64::MAX => format!("offsets from {start} on"),
             _ if end == start => format!("entries before offset {start}"),
             _ => format!("offsets {start} to {}", end - 1),
-        };
+        }
+    }
+
+    /// Names the loss and the command that accepts it.
+    pub fn describe(&self, topic: &str, partition: u32) -> String {
+        let (subject, start) = (self.subject(), self.offsets.start);
         format!(
             "{subject} are damaged, and no copy is left; accept the loss with \
              `ottla topic discard {topic} -p {partition} --offset {start}`"

@@ -42,6 +42,8 @@ mod plan;
 mod read;
 mod record_time;
 mod remote_reads;
+#[cfg(test)]
+mod repair_tests;
 pub mod stand_ins;
 mod state;
 mod tiering;

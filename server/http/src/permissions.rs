@@ -147,6 +147,7 @@ const ROUTE_PERMISSIONS: &[(&str, &str, RequiredPermission)] = &[
     ("GET", "/v1/cluster", RequiredPermission::Authenticated),
     ("GET", "/v1/cluster/certificates", RequiredPermission::Cluster(Describe)),
     ("GET", "/v1/cluster/comparison", RequiredPermission::Cluster(Describe)),
+    ("GET", "/v1/cluster/diagnosis", RequiredPermission::Cluster(Describe)),
     ("GET", "/v1/cluster/what-if", RequiredPermission::Cluster(Describe)),
     ("GET", "/v1/cluster/health", RequiredPermission::Cluster(Describe)),
     ("GET", "/v1/cluster/health/topics", RequiredPermission::Authenticated),

@@ -158,6 +158,10 @@ bugs! {
     SpreadNotRestored   = "spread-not-restored"   "replicas that a repair has put in one rack stay there";
     HealedFromOtherHistory = "healed-from-other-history" "a damaged entry is replaced with whatever another replica has at its index";
     VotesBelowFloor     = "votes-below-floor"     "a replica that has lost the end of its log votes as if it never had those entries";
+    AbortEndsAtStandIn  = "abort-ends-at-stand-in" "a Kafka client is told of an abort that the marker of a discard ends too early";
+    HeadersUnverified   = "headers-unverified"    "a replica applies the header of a batch without verifying the batch";
+    CompactionUndone    = "compaction-undone"     "the journal restores a lost segment as it was before its compaction";
+    AppliedPastHole     = "applied-past-hole"     "a replica skips damaged entries, and does not apply them once they are healed";
     WriteCountsAsSynced = "write-counts-as-synced" "a write counts as covered by the sync that it overlaps";
 }
 

@@ -44,6 +44,15 @@ pub struct Frame {
     pub durable: Option<Index>,
 }
 
+/// The evidence of a segment's last sync before a crash.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LastSync {
+    /// The index after the last entry whose sync is known to have completed.
+    pub confirmed: Index,
+    /// The last entry of a later sync that may have completed too.
+    pub doubted: Option<Position>,
+}
+
 /// The information about a segment that recovery receives before scanning it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KnownSegmentState {
@@ -263,9 +272,10 @@ pub trait Engine: Send + Sync + 'static {
         Ok(!self.segments(segment.group)?.contains(&segment))
     }
 
-    /// Returns the last entry of the torn tail that [`Engine::recover`] has truncated, if known.
-    fn torn_end(&self, _segment: SegmentId) -> Option<Position> {
-        None
+    /// Returns the evidence that the last sync of an unsealed segment has left, if the engine keeps
+    /// any.
+    fn last_sync(&self, _segment: SegmentId) -> io::Result<LastSync> {
+        Ok(LastSync::default())
     }
 
     /// Returns the disk space allocated to the group, as `du` reports it, not the apparent size.

@@ -39,6 +39,7 @@ pub(crate) use catalogue::SegmentRow;
 pub(crate) use catalogue::{SealedSegmentMeta, TruncationEffect};
 pub(crate) use checkpoint::{checkpoint_keys, checkpoint_sizes, read_checkpoint};
 pub use notes::Note;
+pub(crate) use notes::store_note;
 pub use op::CompletionCallback;
 pub(crate) use op::{AppendStep, Completion, Op, OpKind};
 pub(crate) use open::{interrupted_removals, listed_segment, remove_group};
@@ -50,9 +51,9 @@ pub use remains::Remains;
 pub(crate) use repair::{AnyLog, Filling, UnopenedLog};
 use rewrite::Rewritten;
 pub(crate) use shared::{RunPending, SharedLogResources};
+pub(crate) use summaries::forget_contents;
 pub use thinning::surplus_checkpoints;
 
-use crate::engine::SegmentId;
 use crate::engine::batches::ReadPlan;
 use crate::pack::PackIndex;
 use crate::state::group_key;
@@ -352,12 +353,6 @@ impl Log {
     /// Returns the last saved committed position, even if the log no longer contains that entry.
     pub fn saved_committed(&self) -> io::Result<Option<Position>> {
         self.core.saved_committed()
-    }
-    /// Returns the last entry of the torn tail that was truncated when the log was opened. Damage
-    /// to an acknowledged write looks the same.
-    pub fn torn_end(&self) -> Option<Position> {
-        let first = self.core.lock().catalogue.active.as_ref()?.first;
-        self.core.shared.engine.torn_end(SegmentId { group: self.group(), first })
     }
     /// Stores the state machine's checkpoint as of `position` durably. Any size up to 16 MiB.
     pub fn put_checkpoint(&self, position: Position, state: &[u8]) -> io::Result<()> {

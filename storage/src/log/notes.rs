@@ -30,6 +30,9 @@ pub enum Note {
     /// Present while the log may lack any number of acknowledged entries, because a file that all
     /// logs share has lost writes.
     UnknownEnd,
+    /// The last entry that the replica may have acknowledged before a crash. It has no effect once
+    /// the log has reached it.
+    DoubtedEnd,
 }
 
 impl Note {
@@ -44,6 +47,7 @@ impl Note {
             Self::SkippedTo => b"skipped-to/",
             Self::ClosedTerms => b"closed-terms/",
             Self::UnknownEnd => b"unknown-end/",
+            Self::DoubtedEnd => b"doubted-end/",
         };
         [prefix, &group_key(group)].concat()
     }
@@ -60,6 +64,7 @@ pub(super) fn remove_notes(state: &State, group: GroupId) -> io::Result<()> {
         Note::SkippedTo,
         Note::ClosedTerms,
         Note::UnknownEnd,
+        Note::DoubtedEnd,
     ]
     .into_iter()
     .try_for_each(|note| state.delete(Table::Node, &note.key(group)))
@@ -74,7 +79,7 @@ pub(super) fn load_note<T: DeserializeOwned>(
 }
 
 /// Durably sets or removes a note, unless it has that value already.
-pub(super) fn store_note<T: Serialize>(
+pub(crate) fn store_note<T: Serialize>(
     state: &State,
     group: GroupId,
     note: Note,
@@ -122,7 +127,8 @@ impl LogCore {
             | Note::DamagedFrom
             | Note::VoteFloor
             | Note::SkippedTo
-            | Note::UnknownEnd => state.durable_flush(),
+            | Note::UnknownEnd
+            | Note::DoubtedEnd => state.durable_flush(),
         }
     }
 

@@ -24,7 +24,7 @@ use super::summaries::{load_batch_bytes, remove_summaries};
 use super::tail_cache::TailCache;
 use super::terms::Terms;
 use super::watermarks::Watermarks;
-use crate::engine::{Engine, KnownSegmentState, ListedSegment, RecoverError, SegmentId};
+use crate::engine::{Engine, KnownSegmentState, LastSync, ListedSegment, RecoverError, SegmentId};
 use crate::fault::with_log_name;
 use crate::state::group_key;
 use crate::{FlushPolicy, GroupId, Index, Marker, Offset, Roll, State, Table, codec};
@@ -142,7 +142,7 @@ impl<'a> LogOpener<'a> {
         }
         let durable = match next_first {
             Some(next_first) => next_first.previous(),
-            None => self.durable_mark.and_then(Index::previous),
+            None => self.durable_end(segment)?.previous(),
         };
         let durable = durable.filter(|durable| *durable >= first);
         let known = KnownSegmentState { base_offset, durable };
@@ -176,6 +176,17 @@ impl<'a> LogOpener<'a> {
         self.update_row(first, &SegmentRow::Created { base_offset })?;
         catalogue.active = Some(active);
         Ok(())
+    }
+
+    /// Returns the index after the last segment's entries that are known to have been durable. A
+    /// doubt about later ones is stored first, because the recovery truncates its evidence.
+    fn durable_end(&self, segment: SegmentId) -> io::Result<Index> {
+        let state = &self.shared.state;
+        let LastSync { confirmed, doubted } = self.shared.engine.last_sync(segment)?;
+        if doubted.is_some() && doubted > load_note(state, self.group, Note::DoubtedEnd)? {
+            store_note(state, self.group, Note::DoubtedEnd, doubted.as_ref())?;
+        }
+        Ok(confirmed.max(self.durable_mark.unwrap_or_default()))
     }
 
     /// Returns whether the last segment is visibly cut short. After a clean shutdown, the durable

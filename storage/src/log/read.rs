@@ -11,9 +11,9 @@
 use super::core::LogCore;
 use super::tail_cache::CachedEntry;
 use crate::engine::SegmentId;
-use crate::engine::repair::{Condition, intact_prefix};
+use crate::engine::repair::{Condition, Found, intact_prefix};
 use crate::waiting::wait_for_disk;
-use crate::{EntryKind, Header, Index, Offset, StoredEntry, pack};
+use crate::{EntryKind, Header, Index, Offset, StoredEntry, pack, planted};
 use bytes::Bytes;
 use protocol::batch::HEADER_BYTES;
 use std::io;
@@ -289,6 +289,11 @@ impl LogCore {
             let mut below = end.min(inner.tail.first());
             match inner.damage.hole_from(from) {
                 Some(hole) if from < hole.entries.start => below = below.min(hole.entries.start),
+                Some(hole)
+                    if planted!(AppliedPastHole) && matches!(mode, LogReadMode::Prefixes(_)) =>
+                {
+                    return Ok(EntryChunk { entries: vec![hole.stand_in(from)], generation });
+                }
                 Some(hole) => {
                     let hole = hole.clone();
                     drop(inner);
@@ -320,6 +325,11 @@ impl LogCore {
             let engine = self.shared.engine.as_ref();
             match mode {
                 LogReadMode::Payloads(bytes) => engine.read(segment, from, bytes),
+                LogReadMode::Prefixes(_) if planted!(HeadersUnverified) => {
+                    let found = Arc::clone(&self.shared.engine).search(segment, from)?;
+                    let entry = |Found { header, payload, .. }| StoredEntry { header, payload };
+                    found.take(1).map(|found| found.map(entry).map(copy_prefix)).collect()
+                }
                 LogReadMode::Prefixes(count) => {
                     let is_single = count == 1 || entries.end == from.next();
                     let bytes = if is_single { 1 } else { VERIFIED_BYTES };

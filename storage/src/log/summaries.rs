@@ -42,7 +42,7 @@ pub(super) fn remove_summaries(state: &State, group: GroupId) -> io::Result<()> 
 }
 
 /// Durably removes the rows that depend on which records a log has.
-pub(super) fn forget_contents(state: &State, group: GroupId) -> io::Result<()> {
+pub(crate) fn forget_contents(state: &State, group: GroupId) -> io::Result<()> {
     for prefix in [RECORD_COUNTS, COMPACTED_COUNTS, COMPACTION_PROGRESS] {
         delete_below(state, prefix, group, u64::MAX)?;
     }

@@ -149,7 +149,7 @@ impl LogCore {
         wait()
     }
 
-    pub(super) fn truncate_after(self: &Arc<Self>, last: Option<Index>) -> io::Result<()> {
+    pub(crate) fn truncate_after(self: &Arc<Self>, last: Option<Index>) -> io::Result<()> {
         let _writer = self.lock_writer();
         self.check()?;
         let (log_start, end) = {

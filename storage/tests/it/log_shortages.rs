@@ -55,11 +55,9 @@ fn a_log_stopped_by_a_full_disk_resumes_when_space_is_freed() {
     disk.limit_space(None);
     let reopened = store.log(GROUP).unwrap();
     assert!(log.failure().is_some(), "the old handle still reports the failure");
-    assert_eq!(
-        reopened.state().last.unwrap().index,
-        Index::new(last),
-        "no acknowledged entry is lost"
-    );
+    // The failed append survives if the disk had room for its frame, but not for its sync.
+    let (acknowledged, last) = (last, reopened.state().last.unwrap().index.get());
+    assert!([acknowledged, acknowledged + 1].contains(&last), "no acknowledged entry is lost");
     append(&reopened, vec![data(1, last + 1, batch(1, 100, 9))]);
     append(&other, vec![data(1, 1, batch(1, 100, 1))]);
     drop((log, reopened, other, store));

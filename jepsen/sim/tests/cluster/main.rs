@@ -27,7 +27,7 @@
 //!     ├── membership ── invariants of Raft group membership
 //!     ├── round ─── a topic, clients, faults, and the history that is checked
 //!     └── the crate `simulation` ── machines, network, time; a process for each seed
-//!   corruption ── runs the cases of the corruption matrix
+//!   corruption ── the corruption matrix, operations after damage, and power cuts
 //! ```
 //!
 //! See `cargo test --workspace --test cluster -- --help` for usage, and
@@ -95,6 +95,12 @@ async fn simulate(run: Run) -> Summary {
     jepsen::timeouts::simulate_time();
     if let Ok(parts) = std::env::var(member::CORRUPTION_VARIABLE) {
         return corruption::simulate(run, &parts).await;
+    }
+    if let Ok(operation) = std::env::var(member::AFTERMATH_VARIABLE) {
+        return corruption::aftermath::simulate(run, &operation).await;
+    }
+    if let Ok(mode) = std::env::var(member::POWER_CUT_VARIABLE) {
+        return corruption::power_cuts::simulate(run, &mode).await;
     }
     if member::runs_crossings() {
         return simulate_crossings(run).await;

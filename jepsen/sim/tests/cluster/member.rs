@@ -26,7 +26,7 @@ const HTTP_PORT: u16 = 8080;
 pub const KAFKA_PORT: u16 = 9092;
 /// Minimal segment and cache sizes, so that logs have many segments and most older records are read
 /// from disk.
-const SIZES: StoreSizes = StoreSizes { segment_bytes: 64 << 10, tail_cache_bytes: 64 << 10 };
+pub const SIZES: StoreSizes = StoreSizes { segment_bytes: 64 << 10, tail_cache_bytes: 64 << 10 };
 /// The memory for reads on every other node, where they wait for each other and are cut short.
 const SCARCE_READ_BYTES: usize = 32 << 10;
 /// How long the tasks of a killed process may take to shut down in the background.
@@ -44,6 +44,9 @@ const PACING_VARIABLE: &str = "SIM_PACING";
 const CROSSINGS_VARIABLE: &str = "SIM_CROSSINGS";
 /// The environment variable that replaces the rounds of a run by a case of the corruption matrix.
 pub const CORRUPTION_VARIABLE: &str = "SIM_CORRUPTION";
+/// The variables that replace them by an operation after damage, or by a power cut.
+pub const AFTERMATH_VARIABLE: &str = "SIM_AFTERMATH";
+pub const POWER_CUT_VARIABLE: &str = "SIM_POWER_CUT";
 /// The shared secret of an unsecured cluster.
 pub const SECRET: &str = "the secret of the simulation";
 
@@ -172,13 +175,20 @@ impl Member {
         if runs_crossings() {
             config.move_bytes_per_second = MOVE_BYTES_PER_SECOND;
         }
-        if std::env::var_os(CORRUPTION_VARIABLE).is_some() {
+        let is_set = |variable| std::env::var_os(variable).is_some();
+        let mut sizes = SIZES;
+        if is_set(AFTERMATH_VARIABLE) {
+            config.retention_check = Config::default().retention_check;
+            // The journal is as large as a segment, and must outlast a compaction.
+            (sizes.segment_bytes, config.segment_bytes) = (1 << 20, 1 << 20);
+        }
+        if [CORRUPTION_VARIABLE, AFTERMATH_VARIABLE, POWER_CUT_VARIABLE].into_iter().any(is_set) {
             config.coordinators = 1;
             // An early replacement of the replica would hide a failure to heal it.
             config.repair_after = Config::default().repair_after;
         }
         config.check().unwrap();
-        let life = self.machine.start_process(SIZES, tasks)?;
+        let life = self.machine.start_process(sizes, tasks)?;
         // Provide the secret file that a node stores at its first start.
         fs::write(self.machine.dir().join("cluster.secret"), SECRET)?;
         wires.join(id, &life.death);

@@ -5,7 +5,7 @@ use super::assignment::ReplicaAssignment;
 use super::queue_plans::QueueChange;
 use super::request::{Created, NewTopic};
 use crate::planner::requests::MoveRequest;
-use crate::routing::{Call, RetrySafety, plain_messages};
+use crate::routing::{Call, RetrySafety, declare_call, plain_messages};
 use protocol::TopicName;
 use raft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -128,9 +128,9 @@ pub(crate) struct ChangeResult {
     /// The metadata revision that contains the change.
     pub(crate) revision: u64,
     /// The groups that the change affects.
-    pub(super) groups: Vec<GroupId>,
+    pub(crate) groups: Vec<GroupId>,
     /// The topic, if one was created.
-    pub(super) created: Option<Created>,
+    pub(crate) created: Option<Created>,
 }
 
 /// Requests the status of a broker.
@@ -182,7 +182,7 @@ pub(crate) struct GroupStatus {
     /// An estimate of how many of those bytes each follower has. Set only if sizes were requested.
     pub(super) copied_bytes: Vec<(NodeId, u64)>,
     /// Whether a quorum responds to the leader.
-    pub(super) has_quorum: bool,
+    pub(crate) has_quorum: bool,
 }
 
 /// Waits until a broker has applied a metadata revision and reconciled its replicas of `groups`
@@ -213,25 +213,18 @@ pub(crate) struct GetReplicaEnds {
     pub(super) groups: Vec<GroupId>,
 }
 
-impl Call for GetReplicaEnds {
-    type Reply = Vec<ReplicaEnd>;
-    const KIND: u8 = 22;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetReplicaEnds => Vec<ReplicaEnd>, 22, Safe);
 
 /// The log position of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReplicaEnd {
-    pub(super) group: GroupId,
+    pub(crate) group: GroupId,
     /// The term and the index of its last entry.
-    pub(super) last: (u64, u64),
-    pub(super) log_start: u64,
-    pub(super) high_watermark: u64,
+    pub(crate) last: (u64, u64),
+    pub(crate) log_start: u64,
+    pub(crate) high_watermark: u64,
     /// The offset after its last record.
-    pub(super) end: u64,
+    pub(crate) end: u64,
 }
 
 /// Queries whether a broker is shutting down, and which of `peers` it can reach.

@@ -3,7 +3,7 @@
 //! A broker that does not respond or has no certificate reports nothing.
 
 use super::Cluster;
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use protocol::api::{HealthProblemKind, HealthReport};
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
@@ -28,14 +28,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(7);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetCertificates;
 
-impl Call for GetCertificates {
-    type Reply = Option<TlsReport>;
-    const KIND: u8 = 170;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetCertificates => Option<TlsReport>, 170, Safe);
 
 /// Asks a broker what would be wrong if it started with the TLS files that are on its disk now.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -45,14 +38,7 @@ pub(crate) struct CheckTlsFiles;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct TlsFileProblems(Vec<String>);
 
-impl Call for CheckTlsFiles {
-    type Reply = TlsFileProblems;
-    const KIND: u8 = 171;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(CheckTlsFiles => TlsFileProblems, 171, Safe);
 
 plain_messages!(GetCertificates, Option<TlsReport>, CheckTlsFiles, TlsFileProblems);
 

@@ -90,7 +90,7 @@ impl Serve<AwaitReconciliation> for Cluster {
 
 impl Cluster {
     /// Sends a change to the controller.
-    pub(super) async fn change<C>(
+    pub(crate) async fn change<C>(
         &self,
         change: C,
         deadline: Instant,
@@ -130,7 +130,7 @@ impl Cluster {
 
     /// Waits until every reachable broker has applied `revision`, or until the deadline. A timeout
     /// is not an error, because the change is already committed.
-    pub(super) async fn await_propagation(
+    pub(crate) async fn await_propagation(
         &self,
         revision: u64,
         groups: Vec<GroupId>,

@@ -1,16 +1,11 @@
 //! The known differences between replicas: their part of the health report, and the moves that they
-//! forbid or require.
+//! forbid.
 
 use super::Cluster;
-use super::calls::Change;
-use super::freshness::METADATA_TIMEOUT;
-use super::snapshots::MEASURE_TIMEOUT;
-use crate::planner::requests::{self, MoveRequest};
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use protocol::api::{DifferenceSide, DifferingReplicas, ReplicaDifference};
 use raft::{Difference, Group, GroupId, Member, NodeId, Role, Subject};
 use serde::{Deserialize, Serialize};
-use server_core::error::Error;
 use server_core::fan_out::join_all;
 use server_core::metadata::{Image, METADATA_GROUP};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,45 +21,11 @@ const REPORTS_MAX: usize = 1000;
 /// The maximum number of differences in the report of one log.
 const REPORTED_DIFFERENCES_MAX: usize = 4;
 
-/// An obstacle to a repair from a source replica, which the messages call "it".
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum RepairObstacle {
-    #[error("it has no replica")]
-    NoReplica,
-    #[error("it was not compared; {0}")]
-    NotCompared(ReplicaDifference),
-    #[error("it has lost records; {0}")]
-    Incomplete(ReplicaDifference),
-    #[error("another replica has data that would be lost, which needs `accept_loss`; {0}")]
-    NeedsConsent(ReplicaDifference),
-    #[error("its replica is being moved away; cancel the move first")]
-    Moving,
-    #[error("it does not respond, or its replica is damaged")]
-    Unhealthy,
-    #[error("it does not follow the leader's log")]
-    Diverged,
-    #[error(
-        "broker {0} does not respond or accepts no new replicas, and no other broker can take \
-         its replica"
-    )]
-    NoSpare(NodeId),
-    /// The metadata could not be read or changed.
-    #[error(transparent)]
-    Metadata(#[from] Error),
-}
-
 /// Requests the differences of the logs that a broker leads.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetDifferences;
 
-impl Call for GetDifferences {
-    type Reply = Vec<DifferenceReport>;
-    const KIND: u8 = 196;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetDifferences => Vec<DifferenceReport>, 196, Safe);
 
 /// A leader's report of a log whose replicas differ.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -80,16 +41,9 @@ pub(crate) struct DifferenceReport {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetDistrusted;
 
-pub(super) type Distrusted = BTreeSet<(GroupId, NodeId)>;
+pub(crate) type Distrusted = BTreeSet<(GroupId, NodeId)>;
 
-impl Call for GetDistrusted {
-    type Reply = Distrusted;
-    const KIND: u8 = 197;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetDistrusted => Distrusted, 197, Safe);
 
 plain_messages!(GetDifferences, Vec<DifferenceReport>, GetDistrusted, Distrusted);
 
@@ -137,7 +91,7 @@ pub(crate) fn move_obstacle(group: &Group, voters: &BTreeSet<Member>) -> Option<
 
 impl Cluster {
     /// Returns the groups that this node leads and whose replicas differ.
-    pub(crate) fn differing_groups(&self) -> Vec<Group> {
+    pub fn differing_groups(&self) -> Vec<Group> {
         let mut groups = self.router.node().groups();
         groups
             .retain(|it| matches!(it.role(), Role::Leading { .. }) && !it.differences().is_empty());
@@ -180,7 +134,7 @@ impl Cluster {
     }
 
     /// Returns the replicas that any of `brokers` distrusts, or the broker that does not respond.
-    pub(super) async fn gather_distrusted(
+    pub(crate) async fn gather_distrusted(
         &self,
         brokers: &[NodeId],
         deadline: Instant,
@@ -205,66 +159,6 @@ impl Cluster {
             );
         }
         distrusted
-    }
-
-    /// Checks that `source` is intact and stays, and that `condemned` can be replaced.
-    pub(crate) async fn check_repair(
-        &self,
-        group: GroupId,
-        source: Member,
-        condemned: &BTreeSet<Member>,
-    ) -> Result<(), RepairObstacle> {
-        // Stale metadata may list other voters, and so hide a replica that cannot be replaced.
-        let image = self.current_image(Instant::now() + METADATA_TIMEOUT).await?;
-        let voters = image.target_members(group).unwrap_or_default().voters;
-        if !voters.contains(&source) {
-            return Err(RepairObstacle::Moving);
-        }
-        let reports = self.gather_status(&image, None).await;
-        if !reports.is_replica_healthy(source.node, group) {
-            return Err(RepairObstacle::Unhealthy);
-        }
-        let snapshot = self.snapshot_with_logs(&image, MEASURE_TIMEOUT).await;
-        // A node that has just started still counts the brokers as live that it has not reached.
-        let responds = |node: &NodeId| !reports.unresponsive.contains(node);
-        for member in condemned.intersection(&voters) {
-            let request = MoveRequest::Rebuild(vec![(group, *member)]);
-            let plan = requests::plan(&image, &snapshot, &request).unwrap_or_default();
-            let is_available =
-                |node: &NodeId| responds(node) || voters.iter().any(|it| it.node == *node);
-            let has_spare = plan.iter().any(|it| {
-                it.replicas.len() >= voters.len() && it.replicas.iter().all(is_available)
-            });
-            let is_ample = self.replicas.low_disk_usage(member.node).is_none();
-            let can_copy_again =
-                is_ample && responds(&member.node) && snapshot.is_live(&image, member.node);
-            if !has_spare && !can_copy_again {
-                return Err(RepairObstacle::NoSpare(member.node));
-            }
-        }
-        Ok(())
-    }
-
-    /// Requests the replacement of the next condemned replica of a group that this node leads, once
-    /// the previous one is complete.
-    pub(crate) async fn replace_condemned(&self, group: &Group) -> Result<(), RepairObstacle> {
-        let differences = group.differences();
-        let image = self.image();
-        let id = group.id();
-        // A replica that is down goes first, because the others form the quorum.
-        let Some(next) =
-            differences.condemned.iter().min_by_key(|it| self.is_alive(it.node)).copied()
-        else {
-            return Ok(());
-        };
-        let is_settled =
-            image.move_of(id).is_none() && image.under_replicated().all(|it| it.group != id);
-        if !is_settled || differences.is_distrusted(group.member()) {
-            return Ok(());
-        }
-        self.check_repair(id, group.member(), &BTreeSet::from([next])).await?;
-        let request = MoveRequest::Rebuild(vec![(id, next)]);
-        self.try_change(Change::Move(request)).await.map_or(Ok(()), |error| Err(error.into()))
     }
 }
 

@@ -5,7 +5,7 @@
 //! directory. The level rises once every broker runs this release, which needs a full stop.
 
 use super::Cluster;
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use protocol::levels::{FLOOR_LEVEL, FLOOR_VERSION};
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
@@ -25,14 +25,7 @@ const ROLL_CALL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct RollCall;
 
-impl Call for RollCall {
-    type Reply = ();
-    const KIND: u8 = 253;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(RollCall => (), 253, Safe);
 
 plain_messages!(RollCall);
 

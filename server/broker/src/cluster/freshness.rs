@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
 /// The time the controller has to confirm that this node's metadata is current.
-pub(super) const METADATA_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const METADATA_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A topic's id and partition count, if it exists.
 type Shape = Option<(Uuid, u32)>;
@@ -25,7 +25,7 @@ fn is_still_missing(seen: Shape, current: Shape) -> bool {
 
 impl Cluster {
     /// Returns an image that contains every change that was committed before this call.
-    pub(super) async fn current_image(&self, deadline: Instant) -> Result<Arc<Image>, Error> {
+    pub(crate) async fn current_image(&self, deadline: Instant) -> Result<Arc<Image>, Error> {
         // An empty change returns the controller's current revision.
         let noop = MoveRequest::Groups { moves: Vec::new(), cause: MoveCause::Operator };
         let latest = self.change(Change::Move(noop), deadline).await?;

@@ -8,7 +8,7 @@
 //! The finding is stored, because the peer may be down when a supervisor restarts this node.
 
 use super::Cluster;
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use raft::transport::RejectionCode;
 use raft::{Node, NodeId};
 use serde::{Deserialize, Serialize};
@@ -30,7 +30,7 @@ const FORKS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The reason why a node must not run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Halt {
+pub(crate) enum Halt {
     /// This member knows the node's id with another disk.
     RejectedBy(NodeId),
     /// The cluster continues from this fork, without entries that the node has.
@@ -38,11 +38,11 @@ pub(super) enum Halt {
 }
 
 impl Halt {
-    pub(super) fn read(state: &State) -> io::Result<Option<Self>> {
+    pub(crate) fn read(state: &State) -> io::Result<Option<Self>> {
         state.get(Table::Node, HALT_KEY)?.map(|row| codec::decode(&row)).transpose()
     }
 
-    pub(super) fn clear(state: &State) -> io::Result<()> {
+    pub(crate) fn clear(state: &State) -> io::Result<()> {
         state.delete(Table::Node, HALT_KEY)?;
         state.durable_flush()
     }
@@ -94,14 +94,7 @@ pub(crate) async fn check_not_halted(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetForks;
 
-impl Call for GetForks {
-    type Reply = Vec<Fork>;
-    const KIND: u8 = 239;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetForks => Vec<Fork>, 239, Safe);
 
 plain_messages!(GetForks, Vec<Fork>);
 

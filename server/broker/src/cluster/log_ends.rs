@@ -76,7 +76,7 @@ impl Cluster {
         open.map(|group| self.log_end(&group)).collect()
     }
 
-    pub(super) fn log_end(&self, group: &Group) -> ReplicaEnd {
+    pub(crate) fn log_end(&self, group: &Group) -> ReplicaEnd {
         let state = group.log().state();
         let watermark = group.watermark();
         // A recovery keeps only the records in this replica's log or in the tier.

@@ -5,7 +5,7 @@
 
 use super::Cluster;
 use super::listeners::{configured, counterpart};
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use protocol::api::{HealthProblemKind, HealthReport};
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
@@ -34,14 +34,7 @@ pub(crate) struct GetSharedSettings;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct SharedSettings(BTreeMap<String, String>);
 
-impl Call for GetSharedSettings {
-    type Reply = SharedSettings;
-    const KIND: u8 = 172;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetSharedSettings => SharedSettings, 172, Safe);
 
 plain_messages!(GetSharedSettings, SharedSettings);
 

@@ -12,15 +12,14 @@
 //!     ├── membership ── registers this node, bootstraps the cluster, chooses the metadata voters
 //!     ├── listeners ── matches Kafka listeners whose names differ between brokers
 //!     ├── mismatches ── settings that must agree between brokers, but do not
-//!     ├── repair ── runs the planner on the controller, and starts its moves
-//!     ├── rebuild ── replaces replicas whose logs are damaged
-//!     ├── differences ── reports, keeps and replaces replicas that differ
+//!     ├── automatic_moves ── runs the planner on the controller, and starts its moves
+//!     ├── differences ── reports and keeps replicas that differ
 //!     ├── redundancy ── warnings about placements, and predictions of failures
 //!     ├── safety ── whether a broker can be stopped
 //!     ├── certificates ── the TLS files of every broker, and whether new ones are safe to load
 //!     ├── restart ── whether this node has caught up after a start, and when it may stop
 //!     ├── probe ── fresh evidence of which brokers are up
-//!     ├── recovery ── groups that lost their quorum permanently
+//!     ├── recreation ── empty coordinators in place of lost ones
 //!     ├── halt ── stops a node that would begin or continue a second history
 //!     ├── log_ends ── the positions of replicas, with or without a leader
 //!     ├── liveness ── which brokers respond, and whether the controller has a quorum
@@ -40,6 +39,7 @@
 
 mod access_change;
 mod assignment;
+mod automatic_moves;
 mod blocked;
 mod calls;
 mod capacity;
@@ -66,10 +66,8 @@ mod plan;
 mod probe;
 mod producer_ids;
 mod queue_plans;
-mod rebuild;
-mod recovery;
+mod recreation;
 mod redundancy;
-mod repair;
 mod request;
 mod restart;
 mod safety;
@@ -84,36 +82,35 @@ pub(super) use access_change::AccessChange;
 pub use assignment::ReplicaAssignment;
 pub use blocked::BLOCKING_AGE_MS;
 pub(super) use blocked::GetBlockers;
-pub(super) use calls::{AwaitReconciliation, Change, GetReplicaEnds, GetStatus, Probe, Register};
+pub(super) use calls::{
+    AwaitReconciliation, Change, GetReplicaEnds, GetStatus, Probe, Register, ReplicaEnd,
+};
 pub(super) use capacity::open_replicas_max;
 pub use capacity::{connections_max, descriptor_limit};
 pub(super) use certificates::{CheckTlsFiles, GetCertificates};
 pub(super) use condition::GetCondition;
-pub(crate) use differences::RepairObstacle;
 pub(super) use differences::{
     GetDifferences, GetDistrusted, METADATA_LOG, difference_view, move_obstacle,
 };
 pub(super) use floor::RollCall;
-pub(super) use halt::{GetForks, check_not_halted};
+pub(super) use freshness::METADATA_TIMEOUT;
+pub(super) use halt::{GetForks, Halt, check_not_halted};
 pub(super) use in_sync::GetInSync;
 pub use membership::{Unready, UnreadyPart};
 pub(super) use mismatches::GetSharedSettings;
 pub use queue_plans::QUEUE_TOPICS_MAX;
 pub(super) use queue_plans::{QUEUE_PARTITIONS_MAX, QUEUES_MAX, QueueChange, QueueOffsets};
-pub(super) use recovery::{InspectReplicas, RecreateCoordinators, finish_replacement};
-pub use recovery::{
-    MetadataRecovery, MetadataReport, check_rejoin, record_recovery, rejoin_metadata, unknown_logs,
-};
+pub(super) use recreation::RecreateCoordinators;
 pub(super) use redundancy::GetObstacles;
 pub use request::{Created, NewTopic};
-pub(super) use snapshots::GetDisk;
+pub(super) use snapshots::{GetDisk, MEASURE_TIMEOUT};
 pub use status::LedPartition;
+pub(super) use status::{ClusterStatusReports, Diagnoses};
 pub(super) use tier_probe::{ReadProbe, has_tiered_topic, marker_path};
 
 use super::planner::History;
 use super::replicas::Replicas;
 use super::routing::Router;
-use crate::healing::Healer;
 use in_sync::LaggingReplicas;
 use liveness::Liveness;
 use parking_lot::Mutex;
@@ -127,7 +124,7 @@ use server_core::security::{Password, Tls, UserName};
 use server_core::tasks::boxed;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -143,7 +140,7 @@ pub struct Cluster {
     planning: ControllerPlanning,
     liveness: Liveness,
     conditions: condition::Conditions,
-    pub(crate) healer: Arc<Healer>,
+    diagnoses: OnceLock<Weak<dyn Diagnoses>>,
     lagging: LaggingReplicas,
     membership: NodeMembershipState,
     /// The unused producer IDs of the most recently reserved block.
@@ -262,9 +259,8 @@ impl Cluster {
             halt: OnceLock::new(),
             stopping: CancellationToken::new(),
         };
-        let healer = Healer::new(Arc::clone(&router), Arc::clone(&replicas), planning.live.clone());
         Self {
-            healer: Arc::new(healer),
+            diagnoses: OnceLock::new(),
             router,
             replicas,
             metadata,

@@ -1,8 +1,8 @@
 //! The API for replica moves: planning, starting, monitoring and cancelling them.
 
 use super::Cluster;
+use super::automatic_moves::run_planner;
 use super::calls::Change;
-use super::repair::run_planner;
 use super::snapshots::MEASURE_TIMEOUT;
 use super::status::ClusterStatusReports;
 use crate::planner::requests::{self, MoveRequest};
@@ -193,12 +193,13 @@ impl Cluster {
         }
         let leader_id = leader.map(|(leader, _)| leader);
         let is_behind = |node: &NodeId| status.is_some_and(|it| !it.in_sync.contains(node));
-        let needed = leader_id.into_iter().chain(pending.target.iter().copied().filter(is_behind));
-        let describe_loss = |node| Some(format!("broker {node}: {}", reports.loss(node, group)?));
-        waits_for.extend(needed.filter_map(describe_loss));
-        let describe_damage =
-            |node| Some(format!("broker {node}: {}", reports.damage(node, group)?));
-        waits_for.extend(leader_id.and_then(describe_damage));
+        // Without a leader, the finding of any replica may be the cause.
+        let voters = placement.filter(|_| leader.is_none()).into_iter().flat_map(|it| &it.replicas);
+        let behind = pending.target.iter().filter(|node| is_behind(node));
+        for node in leader_id.iter().chain(voters).chain(behind).copied() {
+            let findings = reports.loss(node, group).into_iter().chain(reports.damage(node, group));
+            waits_for.extend(findings.map(|reason| format!("broker {node}: {reason}")));
+        }
         // The leader has no progress for a new replica until it has added it to the group.
         let is_queued = |node: &&NodeId| {
             leader_id != Some(**node)

@@ -64,7 +64,7 @@ impl Cluster {
     }
 
     /// Returns the first of `brokers` that is still running, if any is.
-    pub(super) async fn first_running(&self, brokers: &[NodeId]) -> Option<NodeId> {
+    pub(crate) async fn first_running(&self, brokers: &[NodeId]) -> Option<NodeId> {
         if brokers.is_empty() {
             return None;
         }

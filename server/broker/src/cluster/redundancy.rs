@@ -2,12 +2,12 @@
 //! narrow spread, moves that cannot start, and the effect of a failure that has not happened.
 
 use super::Cluster;
-use super::repair::run_planner;
+use super::automatic_moves::run_planner;
 use super::snapshots::MEASURE_TIMEOUT;
 use super::status::pluralize;
 use crate::planner::requests::check_exists;
 use crate::planner::{COORDINATOR_REPLICAS as REPLICAS, Goals, racks, what_if};
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use protocol::api::FailureReport;
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
@@ -28,14 +28,7 @@ pub(crate) struct GetObstacles;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Obstacles(Vec<String>);
 
-impl Call for GetObstacles {
-    type Reply = Obstacles;
-    const KIND: u8 = 221;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetObstacles => Obstacles, 221, Safe);
 
 plain_messages!(GetObstacles, Obstacles);
 

@@ -190,8 +190,12 @@ impl BrokerReports<'_> {
             if surviving < remaining.len() {
                 causes.push("some of the other brokers cannot reach each other".to_owned());
             }
+            let mut others = replicas.iter().filter(|node| **node != self.stopped);
+            let damage = others.find_map(|node| Some((node, self.status.damage(*node, *group)?)));
             let description = if self.status.leader(*group).is_none() {
                 format!("{name} has no leader")
+            } else if let Some((node, reason)) = damage.filter(|_| surviving < *needed) {
+                format!("{name} would rely on its replica on broker {node}: {reason}")
             } else if surviving < *needed {
                 format!("{name} would have {surviving} of {} replicas in sync", replicas.len())
             } else {

@@ -5,7 +5,7 @@
 
 use super::{Cluster, capacity};
 use crate::planner::{BrokerFacts, Condition, Disk, LogFacts, Snapshot, placements};
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use futures::future::join_all;
 use raft::{Fault, GroupId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout_at};
 /// The time a broker has to report its disk when no log is measured, which needs no I/O.
 const DISK_TIMEOUT: Duration = Duration::from_millis(250);
 /// The time a broker has to measure logs for a request. A snapshot may wait twice as long.
-pub(super) const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Requests the size of a broker's disk, and of its replicas of `groups`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -28,14 +28,7 @@ pub(crate) struct GetDisk {
     groups: Vec<GroupId>,
 }
 
-impl Call for GetDisk {
-    type Reply = DiskReport;
-    const KIND: u8 = 220;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetDisk => DiskReport, 220, Safe);
 
 /// The response to [`GetDisk`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -79,7 +72,7 @@ impl Cluster {
 
     /// Returns a snapshot of this node's current knowledge, which includes only the sizes of low
     /// disks.
-    pub(super) fn snapshot(&self, image: &Image) -> Snapshot {
+    pub(crate) fn snapshot(&self, image: &Image) -> Snapshot {
         let mut brokers: BTreeMap<NodeId, BrokerFacts> =
             image.removed().map(|node| (node, BrokerFacts::new(Condition::Lost))).collect();
         for node in image.brokers().map(|broker| broker.id) {
@@ -113,7 +106,7 @@ impl Cluster {
     }
 
     /// Returns a snapshot with the sizes of all disks and logs.
-    pub(super) async fn snapshot_with_logs(&self, image: &Image, timeout: Duration) -> Snapshot {
+    pub(crate) async fn snapshot_with_logs(&self, image: &Image, timeout: Duration) -> Snapshot {
         let mut snapshot = self.snapshot(image);
         let groups = placements(image).map(|placement| placement.group).collect();
         let reports = self.gather_status_within(image, Some(groups), timeout).await;

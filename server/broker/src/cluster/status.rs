@@ -6,7 +6,7 @@ use super::calls::{GetStatus, GroupStatus, NodeStatus};
 use super::{Cluster, capacity};
 use crate::routing::{NotServed, Serve, Target};
 use protocol::TopicName;
-use protocol::api::{PartitionView, SettingView, TopicView};
+use protocol::api::{Advice, PartitionView, SettingView, TopicView};
 use raft::{Group, GroupId, NodeId, ReplicaProgress, Role};
 use server_core::error::Error;
 use server_core::fan_out::join_all;
@@ -16,6 +16,7 @@ use server_core::tasks::{blocking, boxed};
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat;
 use std::pin::pin;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use storage::Log;
 use tokio::time::Instant;
@@ -27,11 +28,20 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The combined status reports of all brokers.
-pub(super) struct ClusterStatusReports {
+pub(crate) struct ClusterStatusReports {
     leaders: BTreeMap<GroupId, (NodeId, GroupStatus)>,
-    pub(super) unresponsive: Vec<NodeId>,
+    pub(crate) unresponsive: Vec<NodeId>,
     pub(super) broken: Vec<(NodeId, GroupId, String)>,
     pub(super) lost: Vec<(NodeId, GroupId, String)>,
+}
+
+/// Explains the findings of local replicas. The component that repairs them is above the cluster.
+pub(crate) trait Diagnoses: Send + Sync {
+    /// Explains the damage that an attempt to heal a log has left.
+    fn of_damage(&self, group: GroupId) -> Option<Advice>;
+
+    /// Explains the [loss](Group::loss) of a replica.
+    fn of_loss(&self, group: &Group) -> Option<Advice>;
 }
 
 /// Formats `count` followed by the singular or the plural noun.
@@ -40,6 +50,14 @@ pub(super) fn pluralize(count: usize, singular: &str, plural: &str) -> String {
 }
 
 impl Cluster {
+    pub(crate) fn set_diagnoses(&self, diagnoses: Weak<dyn Diagnoses>) {
+        self.diagnoses.get_or_init(|| diagnoses);
+    }
+
+    pub(crate) fn diagnoses(&self) -> Option<Arc<dyn Diagnoses>> {
+        self.diagnoses.get()?.upgrade()
+    }
+
     /// Returns the status of this broker and its replicas.
     async fn status(&self, groups: Option<&[GroupId]>) -> NodeStatus {
         let node = self.router.node();
@@ -47,14 +65,19 @@ impl Cluster {
             // Every other broker sends this request twice a second, so it must not scan all groups.
             Some(groups) => {
                 let open: Vec<Group> = groups.iter().filter_map(|id| node.group(*id)).collect();
-                let damage = |group: &Group| Some((group.id(), group.log().corruption()?));
-                let damaged = open.iter().filter_map(damage).collect();
-                (open, damaged)
+                let damage = |id| node.failure(id).or_else(|| node.group(id)?.log().corruption());
+                (open, groups.iter().filter_map(|id| Some((*id, damage(*id)?))).collect())
             }
             None => (node.groups(), [node.broken(), node.damaged()].concat()),
         };
-        self.healer.explain(&mut broken);
-        let lost = requested.iter().filter_map(|group| Some((group.id(), group.loss()?))).collect();
+        let mut lost = Vec::new();
+        if let Some(diagnoses) = self.diagnoses() {
+            for (group, reason) in &mut broken {
+                reason.extend(diagnoses.of_damage(*group).map(|it| format!("; {}", it.reason)));
+            }
+            let explain = |group: &Group| Some((group.id(), diagnoses.of_loss(group)?.reason));
+            lost.extend(requested.iter().filter_map(explain));
+        }
         let is_leader = |group: &Group| matches!(group.role(), Role::Leading { .. });
         let leading: Vec<Group> = requested.into_iter().filter(is_leader).collect();
         // Liveness polls and pings name no other group, and must not wait for the disk.
@@ -88,7 +111,7 @@ impl Cluster {
     }
 
     /// Queries the status of every broker.
-    pub(super) async fn gather_status(
+    pub(crate) async fn gather_status(
         &self,
         image: &Image,
         groups: Option<Vec<GroupId>>,
@@ -97,7 +120,7 @@ impl Cluster {
         self.gather_status_within(image, groups, timeout).await
     }
 
-    pub(super) async fn gather_status_within(
+    pub(crate) async fn gather_status_within(
         &self,
         image: &Image,
         groups: Option<Vec<GroupId>>,
@@ -234,7 +257,7 @@ impl Cluster {
 impl ClusterStatusReports {
     /// Returns whether `broker` responded and its replica of `group` is neither stopped nor
     /// damaged.
-    pub(super) fn is_replica_healthy(&self, broker: NodeId, group: GroupId) -> bool {
+    pub(crate) fn is_replica_healthy(&self, broker: NodeId, group: GroupId) -> bool {
         !self.unresponsive.contains(&broker)
             && !self.broken.iter().any(|(node, id, _)| (*node, *id) == (broker, group))
     }
@@ -246,7 +269,7 @@ impl ClusterStatusReports {
     }
 
     /// Describes the entries or records that a replica has lost.
-    pub(super) fn loss(&self, broker: NodeId, group: GroupId) -> Option<&str> {
+    pub(crate) fn loss(&self, broker: NodeId, group: GroupId) -> Option<&str> {
         let loss = self.lost.iter().find(|(node, id, _)| (*node, *id) == (broker, group));
         loss.map(|(_, _, description)| description.as_str())
     }
@@ -266,7 +289,7 @@ impl ClusterStatusReports {
     }
 
     /// Returns the leader of a group and the status that it reported.
-    pub(super) fn leader(&self, group: GroupId) -> Option<(NodeId, &GroupStatus)> {
+    pub(crate) fn leader(&self, group: GroupId) -> Option<(NodeId, &GroupStatus)> {
         self.leaders.get(&group).map(|(leader, status)| (*leader, status))
     }
 

@@ -8,7 +8,7 @@
 //! objects.
 
 use super::Cluster;
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use raft::NodeId;
@@ -29,14 +29,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReadProbe(Uuid);
 
-impl Call for ReadProbe {
-    type Reply = ();
-    const KIND: u8 = 150;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(ReadProbe => (), 150, Safe);
 
 plain_messages!(ReadProbe);
 

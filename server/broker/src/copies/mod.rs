@@ -8,7 +8,9 @@
 
 mod sessions;
 
-use super::routing::{Call, NotServed, RetrySafety, Router, Serve, Target, plain_messages};
+use super::routing::{
+    Call, NotServed, RetrySafety, Router, Serve, Target, declare_call, plain_messages,
+};
 use parking_lot::{Mutex, MutexGuard};
 use protocol::api::{CopyKind, CopyState, MirrorReport, MirrorView};
 use raft::{Group, Proposal, Role};
@@ -70,23 +72,9 @@ pub(super) struct CheckClaim {
 
 plain_messages!(MirrorSessionHeartbeat, GetMirrors, CheckClaim, Vec<MirrorView>);
 
-impl Call for MirrorSessionHeartbeat {
-    type Reply = ();
-    const KIND: u8 = 64;
+declare_call!(MirrorSessionHeartbeat => (), 64, Safe);
 
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
-
-impl Call for GetMirrors {
-    type Reply = Vec<MirrorView>;
-    const KIND: u8 = 65;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetMirrors => Vec<MirrorView>, 65, Safe);
 
 impl Call for CheckClaim {
     type Reply = bool;

@@ -5,7 +5,9 @@ use super::calls::Commit;
 use super::coordinator::CoordinatorContext;
 use super::describe::is_current_offset;
 use crate::replicas::READ_TIMEOUT;
-use crate::routing::{Call, Lateness, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{
+    Call, Lateness, NotServed, RetrySafety, Serve, Target, declare_call, plain_messages,
+};
 use protocol::api::{GroupOffset, ImportMode, OffsetsPage};
 use protocol::{PartitionId, TopicPartition};
 use raft::Offset;
@@ -34,14 +36,7 @@ pub(crate) struct ExportedOffsets(Vec<(GroupName, Vec<OffsetCommit>)>);
 
 plain_messages!(ExportOffsets, CommitForward, ExportedOffsets);
 
-impl Call for ExportOffsets {
-    type Reply = ExportedOffsets;
-    const KIND: u8 = 67;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(ExportOffsets => ExportedOffsets, 67, Safe);
 
 impl Call for CommitForward {
     type Reply = ();

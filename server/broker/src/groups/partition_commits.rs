@@ -3,7 +3,7 @@
 use super::ConsumerGroups;
 use super::coordinator::CoordinatorContext;
 use super::describe::classic_members;
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use protocol::TopicPartition;
 use protocol::api::PlaceView;
 use serde::{Deserialize, Serialize};
@@ -29,14 +29,7 @@ pub(crate) struct PartitionCommits(Commits);
 
 plain_messages!(GetPartitionCommits, PartitionCommits);
 
-impl Call for GetPartitionCommits {
-    type Reply = PartitionCommits;
-    const KIND: u8 = 249;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetPartitionCommits => PartitionCommits, 249, Safe);
 
 impl ConsumerGroups {
     /// Returns the groups that have committed in a partition or are assigned to it, with one entry

@@ -3,7 +3,7 @@
 use super::ConsumerGroups;
 use super::coordinator::CoordinatorContext;
 use crate::replicas::READ_TIMEOUT;
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use protocol::TopicPartition;
 use serde::{Deserialize, Serialize};
 use server_core::coordinator::GroupName;
@@ -22,14 +22,7 @@ pub(crate) struct GetResets {
 
 plain_messages!(GetResets, LaterResets);
 
-impl Call for GetResets {
-    type Reply = LaterResets;
-    const KIND: u8 = 243;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetResets => LaterResets, 243, Safe);
 
 impl Serve<GetResets> for ConsumerGroups {
     async fn serve(

@@ -6,7 +6,7 @@
 use super::definition::ReadStart;
 use super::first_reads::{ConnectionReads, FirstRead, FirstReads, Key, MemberKeys, first_offset};
 use super::start_table::{READ_STARTS_MAX, StartTable};
-use crate::routing::{Call, NotServed, RetrySafety, Router, Serve, Target, plain_messages};
+use crate::routing::{Call, NotServed, Router, Serve, Target, declare_call, plain_messages};
 use parking_lot::Mutex;
 use protocol::{PartitionId, TopicName};
 use raft::GroupId;
@@ -36,23 +36,9 @@ pub(crate) struct KnownReads {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ShareReadStarts(Vec<(Key, ReadStart)>);
 
-impl Call for GetFirstReads {
-    type Reply = KnownReads;
-    const KIND: u8 = 210;
+declare_call!(GetFirstReads => KnownReads, 210, Safe);
 
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
-
-impl Call for ShareReadStarts {
-    type Reply = ();
-    const KIND: u8 = 211;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(ShareReadStarts => (), 211, Safe);
 
 plain_messages!(GetFirstReads, KnownReads, ShareReadStarts);
 

@@ -10,7 +10,7 @@
 use super::repack::Repack;
 use super::turns::{KeyMemory, Turn};
 use crate::cluster::Cluster;
-use crate::comparison::Comparisons;
+use crate::repair::Repairs;
 use crate::replicas::Replicas;
 use crate::routing::Router;
 use futures::StreamExt;
@@ -104,7 +104,7 @@ pub(crate) struct Compactor {
     pub(crate) router: Arc<Router>,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) replicas: Arc<Replicas>,
-    pub(crate) comparisons: Arc<Comparisons>,
+    pub(crate) repairs: Arc<Repairs>,
     pub(crate) memory: KeyMemory,
     /// Cancelled when the broker shuts down.
     pub(crate) stopping: CancellationToken,
@@ -137,7 +137,7 @@ impl Compactor {
                     continue;
                 }
                 () = self.stopping.cancelled() => break,
-                () = self.comparisons.pass_wanted.notified() => {}
+                () = self.repairs.comparisons.pass_wanted.notified() => {}
             }
             let mut due: BTreeMap<Uuid, Vec<CompactedReplica>> = BTreeMap::new();
             for replica in self.compacted_replicas(&self.router.image()) {
@@ -317,7 +317,7 @@ impl Compactor {
         let Some(mut compact) = due(decided.clone()) else { return };
         let _permit = permits.proposals.acquire().await;
         if compact.goal.tombstones_below > decided.goal().tombstones_below {
-            let limit = self.comparisons.expiry_limit(group, cleaning.tombstones_kept).await;
+            let limit = self.repairs.expiry_limit(group, cleaning.tombstones_kept).await;
             let Some(limited) = due(decided.expiring_below(limit)) else { return };
             compact = limited;
         }
@@ -408,7 +408,7 @@ impl Compactor {
         tracing::debug!(partition = group.name(), ?goal, ?swept, ?took, "compacted");
         *state.first_kept.lock() = swept.first_kept;
         if let Some(cleaning) = replica.cleaning.filter(|_| self.cluster.has_compared_clocks()) {
-            self.comparisons.update_pass_times(group, state, cleaning.tombstones_kept).await?;
+            self.repairs.update_pass_times(group, state, cleaning.tombstones_kept).await?;
         }
         Ok(())
     }
@@ -437,7 +437,7 @@ impl Compactor {
         let partition = group.name();
         let repack = Repack {
             replicas: &self.replicas,
-            comparisons: &self.comparisons,
+            repairs: &self.repairs,
             image: &image,
             group,
             state,
@@ -471,7 +471,7 @@ impl Compactor {
         }
         // A pass also misses the records that a snapshot or a repack has relocated meanwhile, so
         // the replicas read the prefix again before all of them delete it.
-        match self.comparisons.agreed_digest(group, log_start..first_kept).await {
+        match self.repairs.agreed_digest(group, log_start..first_kept).await {
             Ok(digest) if digest.records == 0 && replica.tier().evicted().is_none() => {}
             Ok(_) => {
                 *state.first_kept.lock() = Offset::ZERO;

@@ -2,7 +2,7 @@
 //! rules.
 
 use super::throttle::throttle;
-use crate::comparison::Comparisons;
+use crate::repair::Repairs;
 use crate::replicas::Replicas;
 use raft::{Group, Offset, Outcome, Position, Role, Term};
 use server_core::compaction::{PACKS_MAX, Packer, repack_range};
@@ -23,7 +23,7 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// One attempt to repack a partition.
 pub(super) struct Repack<'a> {
     pub(super) replicas: &'a Replicas,
-    pub(super) comparisons: &'a Comparisons,
+    pub(super) repairs: &'a Repairs,
     pub(super) image: &'a Image,
     pub(super) group: &'a Group,
     pub(super) state: &'a PartitionState,
@@ -68,7 +68,7 @@ impl Repack<'_> {
         // Waiting here would delay the topic's next compaction. The next check tries again.
         let Ok(_permit) = permits.try_acquire() else { return Ok(None) };
 
-        let agreed = self.comparisons.agreed_digest(self.group, range.clone()).await?;
+        let agreed = self.repairs.agreed_digest(self.group, range.clone()).await?;
         let (packs, packed) = self.append_packs(range.clone(), term).await?;
         if packed != agreed {
             return Err(io::Error::other("the packs differ from the records that were compared"));

@@ -2,10 +2,10 @@
 //! other replicas are still intact.
 //!
 //! Nothing else reads a follower's old segments. A failed read marks the log as damaged, just like
-//! a failed consumer read. The [healer](crate::healing) then repairs it.
+//! a failed consumer read. The node then [repairs](crate::repair) it.
 
-use crate::healing::Healer;
 use crate::periodic::is_due;
+use crate::repair::Repairs;
 use crate::replicas::Replicas;
 use crate::routing::Router;
 use raft::GroupId;
@@ -33,14 +33,14 @@ pub(crate) struct Scrubber {
 
 impl Scrubber {
     /// Scrubs segments for the lifetime of the broker.
-    pub(crate) async fn run(self, healer: Arc<Healer>) {
-        futures::future::join(self.scrub_on_schedule(), self.scrub_healed(&healer)).await;
+    pub(crate) async fn run(self, repairs: Arc<Repairs>) {
+        futures::future::join(self.scrub_on_schedule(), self.scrub_healed(&repairs)).await;
     }
 
     /// Scrubs each healed log at once, because the cause of its damage may have hit other segments.
-    async fn scrub_healed(&self, healer: &Healer) {
+    async fn scrub_healed(&self, repairs: &Repairs) {
         loop {
-            let id = healer.next_healed().await;
+            let id = repairs.next_healed().await;
             let segments = self.router.node().group(id).map(|it| it.log().segment_ranges());
             for entries in segments.unwrap_or_default() {
                 scrub(&self.router, id, entries).await;

@@ -1,7 +1,7 @@
 //! Inter-broker calls that collect monitoring data.
 
 use super::history::{Report, Selection};
-use crate::routing::{Call, RetrySafety, plain_messages};
+use crate::routing::{declare_call, plain_messages};
 use protocol::api::{ActivitySample, EventView, LagSample, NodeActivity};
 use serde::{Deserialize, Serialize};
 
@@ -9,14 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetActivity;
 
-impl Call for GetActivity {
-    type Reply = NodeActivity;
-    const KIND: u8 = 23;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetActivity => NodeActivity, 23, Safe);
 
 /// Requests the lag history that a broker recorded while it coordinated a consumer group.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -24,40 +17,19 @@ pub(crate) struct GetLagHistory {
     pub(super) group: String,
 }
 
-impl Call for GetLagHistory {
-    type Reply = Vec<LagSample>;
-    const KIND: u8 = 28;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetLagHistory => Vec<LagSample>, 28, Safe);
 
 /// Requests a broker's part of the event history. The reply is `None` until it has read its file.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetEventHistory(pub(super) Selection);
 
-impl Call for GetEventHistory {
-    type Reply = Option<Report>;
-    const KIND: u8 = 247;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetEventHistory => Option<Report>, 247, Safe);
 
 /// Requests the traffic samples in a broker's history, which outlast its restarts.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetSavedSamples;
 
-impl Call for GetSavedSamples {
-    type Reply = Vec<ActivitySample>;
-    const KIND: u8 = 248;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetSavedSamples => Vec<ActivitySample>, 248, Safe);
 
 plain_messages!(
     GetEventHistory,

@@ -1,7 +1,7 @@
 //! Inter-broker calls for queues.
 
 use super::acquire::{AcquireLimits, Acquired};
-use crate::routing::{Call, Lateness, Message, RetrySafety, plain_messages};
+use crate::routing::{Call, Lateness, Message, RetrySafety, declare_call, plain_messages};
 use bytes::Bytes;
 use protocol::api::{
     DeadRecord, JobStatus, JobsAtRisk, ProgressStatus, QueuePartitionView, QueueTiming,
@@ -35,14 +35,7 @@ pub(crate) struct AcquireReply {
     pub(super) limits: AcquireLimits,
 }
 
-impl Call for Acquire {
-    type Reply = AcquireReply;
-    const KIND: u8 = 96;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::NonIdempotent
-    }
-}
+declare_call!(Acquire => AcquireReply, 96, NonIdempotent);
 
 impl Message for AcquireReply {
     /// Each partition with the number of its batches.
@@ -160,14 +153,7 @@ pub(crate) struct Redrive {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Redriven(pub(super) u64);
 
-impl Call for Redrive {
-    type Reply = Redriven;
-    const KIND: u8 = 99;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::NonIdempotent
-    }
-}
+declare_call!(Redrive => Redriven, 99, NonIdempotent);
 
 /// The state of partitions, each with the id of its queue.
 pub(super) type QueueStats = Vec<(u64, QueuePartitionView)>;
@@ -187,14 +173,7 @@ pub struct PartitionDetails {
     pub progress: ProgressStatus,
 }
 
-impl Call for GetQueueDetails {
-    type Reply = Vec<PartitionDetails>;
-    const KIND: u8 = 101;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetQueueDetails => Vec<PartitionDetails>, 101, Safe);
 
 /// Requests the first dead records from an offset of a partition.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -204,14 +183,7 @@ pub(crate) struct ListDead {
     pub(super) max: usize,
 }
 
-impl Call for ListDead {
-    type Reply = Vec<DeadRecord>;
-    const KIND: u8 = 102;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(ListDead => Vec<DeadRecord>, 102, Safe);
 
 /// Requests the whole progress of a queue in a partition.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -223,14 +195,7 @@ pub(crate) struct ExportProgress {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Exported(#[serde(with = "serde_bytes")] pub(super) Vec<u8>);
 
-impl Call for ExportProgress {
-    type Reply = Exported;
-    const KIND: u8 = 103;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(ExportProgress => Exported, 103, Safe);
 
 /// Replaces the progress of a queue in a partition with that of another cluster.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -265,14 +230,7 @@ pub(crate) struct ListJobs {
     pub(super) max: usize,
 }
 
-impl Call for ListJobs {
-    type Reply = Vec<ScheduledJob>;
-    const KIND: u8 = 106;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(ListJobs => Vec<ScheduledJob>, 106, Safe);
 
 /// Cancels or hastens jobs of a partition.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -282,14 +240,7 @@ pub(crate) struct MarkJobs {
     pub(super) mark: Mark,
 }
 
-impl Call for MarkJobs {
-    type Reply = BTreeMap<u64, JobStatus>;
-    const KIND: u8 = 107;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Idempotent
-    }
-}
+declare_call!(MarkJobs => BTreeMap<u64, JobStatus>, 107, Idempotent);
 
 /// Counts the jobs of a partition that are removed before their time.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -309,14 +260,7 @@ pub(super) enum Removal {
     },
 }
 
-impl Call for CountAtRisk {
-    type Reply = JobsAtRisk;
-    const KIND: u8 = 108;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(CountAtRisk => JobsAtRisk, 108, Safe);
 
 /// Requests the schedules of one queue, or of all, in the partitions that the broker leads.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -335,14 +279,7 @@ pub(crate) struct ScheduleStatus {
     pub(super) at_risk: u64,
 }
 
-impl Call for GetSchedules {
-    type Reply = Vec<ScheduleStatus>;
-    const KIND: u8 = 109;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetSchedules => Vec<ScheduleStatus>, 109, Safe);
 
 plain_messages!(
     ListJobs,

@@ -2,7 +2,7 @@
 
 use super::Queues;
 use super::reader::arrival_of;
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use protocol::TopicPartition;
 use protocol::batch::RecordRef;
 use serde::{Deserialize, Serialize};
@@ -25,14 +25,7 @@ pub(crate) struct ProgressByQueue(BTreeMap<String, RecordProgress>);
 
 plain_messages!(GetRecordProgress, ProgressByQueue);
 
-impl Call for GetRecordProgress {
-    type Reply = ProgressByQueue;
-    const KIND: u8 = 250;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetRecordProgress => ProgressByQueue, 250, Safe);
 
 impl Queues {
     /// Returns the progress of `queues` with a record. It omits those that were changed meanwhile.

@@ -1,7 +1,9 @@
 //! Inter-broker calls that a partition leader serves, and disk space notifications.
 
 use super::{Fetched, Produced};
-use crate::routing::{Call, Lateness, Message, RetrySafety, plain_messages, reject_trailing_bytes};
+use crate::routing::{
+    Call, Lateness, Message, RetrySafety, declare_call, plain_messages, reject_trailing_bytes,
+};
 use bytes::Bytes;
 use protocol::api::Isolation;
 use protocol::batch::RecordBatch;
@@ -205,14 +207,7 @@ pub(crate) struct GetStableEnds {
     pub(super) freshness: Freshness,
 }
 
-impl Call for GetStableEnds {
-    type Reply = StableEnds;
-    const KIND: u8 = 10;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetStableEnds => StableEnds, 10, Safe);
 
 /// Requests the log start offset and the high watermark.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -220,14 +215,7 @@ pub(crate) struct GetTail {
     pub(crate) freshness: Freshness,
 }
 
-impl Call for GetTail {
-    type Reply = LogEnds;
-    const KIND: u8 = 4;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetTail => LogEnds, 4, Safe);
 
 /// Advances the log start offset.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -235,14 +223,7 @@ pub(crate) struct TrimLog {
     pub(super) offset: u64,
 }
 
-impl Call for TrimLog {
-    type Reply = LogEnds;
-    const KIND: u8 = 5;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::NonIdempotent
-    }
-}
+declare_call!(TrimLog => LogEnds, 5, NonIdempotent);
 
 /// The disk usage of a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -262,14 +243,7 @@ impl From<DiskSpace> for DiskUsageReport {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct ReportDiskUsage(pub(crate) DiskUsageReport);
 
-impl Call for ReportDiskUsage {
-    type Reply = ();
-    const KIND: u8 = 6;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(ReportDiskUsage => (), 6, Safe);
 
 plain_messages!(FetchBatches, GetTail, TrimLog, ReportDiskUsage, Produced, LogEnds);
 plain_messages!(ReadBatches, ReadReplica, GetStableEnds, StableEnds);

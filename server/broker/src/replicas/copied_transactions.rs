@@ -7,7 +7,7 @@
 use super::copy::CopyBatches;
 use super::{Fetch, FetchBatches, READ_TIMEOUT, Replicas};
 use crate::routing::{
-    Call, Lateness, Message, NotServed, RetrySafety, Serve, Target, plain_messages,
+    Call, Lateness, Message, NotServed, RetrySafety, Serve, Target, declare_call, plain_messages,
 };
 use bytes::Bytes;
 use futures::{StreamExt, stream};
@@ -52,14 +52,7 @@ pub enum EndCopied {
 
 plain_messages!(ReadWithMarkers, EndCopied);
 
-impl Call for ReadWithMarkers {
-    type Reply = PartitionRead;
-    const KIND: u8 = 120;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(ReadWithMarkers => PartitionRead, 120, Safe);
 
 impl Call for CopyTransactions {
     type Reply = LogEnds;
@@ -75,14 +68,7 @@ impl Call for CopyTransactions {
     }
 }
 
-impl Call for EndCopied {
-    type Reply = ();
-    const KIND: u8 = 122;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Idempotent
-    }
-}
+declare_call!(EndCopied => (), 122, Idempotent);
 
 impl Message for CopyTransactions {
     type Control = ();

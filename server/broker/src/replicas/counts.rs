@@ -1,7 +1,7 @@
 //! Counts the records of any partition, and converts a number of records into an offset.
 
 use super::{READ_TIMEOUT, Replicas};
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use protocol::TopicPartition;
 use protocol::api::Isolation;
 use serde::{Deserialize, Serialize};
@@ -39,23 +39,9 @@ pub(crate) struct SkipRecords {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Skipped(u64);
 
-impl Call for CountRecords {
-    type Reply = Counted;
-    const KIND: u8 = 13;
+declare_call!(CountRecords => Counted, 13, Safe);
 
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
-
-impl Call for SkipRecords {
-    type Reply = Skipped;
-    const KIND: u8 = 14;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(SkipRecords => Skipped, 14, Safe);
 
 plain_messages!(CountRecords, Counted, SkipRecords, Skipped);
 

@@ -5,7 +5,7 @@
 
 use super::serve::fetch_params;
 use super::{FetchBatches, Fetched, Replicas};
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use protocol::api::Isolation;
 use protocol::batch::RecordBatch;
 use serde::{Deserialize, Serialize};
@@ -31,14 +31,7 @@ pub(crate) struct ReadForLeader {
     isolation: Isolation,
 }
 
-impl Call for ReadForLeader {
-    type Reply = Fetched;
-    const KIND: u8 = 238;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(ReadForLeader => Fetched, 238, Safe);
 
 plain_messages!(ReadForLeader);
 

@@ -2,7 +2,7 @@
 //! The sizes come from the catalogues in memory, so measuring needs no I/O.
 
 use super::runaway::{Growth, Headroom, TopicGrowth, TopicSize, growth_max};
-use crate::routing::{Call, RetrySafety, Router, plain_messages};
+use crate::routing::{Router, declare_call, plain_messages};
 use parking_lot::Mutex;
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
@@ -29,14 +29,7 @@ pub(crate) struct DiskTopics {
     pub(super) runaways: Vec<Uuid>,
 }
 
-impl Call for DiskTopics {
-    type Reply = ();
-    const KIND: u8 = 228;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(DiskTopics => (), 228, Safe);
 
 plain_messages!(DiskTopics);
 

@@ -6,7 +6,7 @@
 //! in the background, with one call per leading broker.
 
 use super::Replicas;
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use raft::{GroupId, NodeId};
@@ -37,14 +37,7 @@ pub(crate) struct ConfirmFollower {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ConfirmedGroups(BTreeMap<GroupId, u64>);
 
-impl Call for ConfirmFollower {
-    type Reply = ConfirmedGroups;
-    const KIND: u8 = 11;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(ConfirmFollower => ConfirmedGroups, 11, Safe);
 
 plain_messages!(ConfirmFollower, ConfirmedGroups);
 

@@ -2,7 +2,7 @@
 //! partial answer can name its cause.
 
 use super::Replicas;
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use protocol::TopicName;
 use protocol::api::HeldPartition;
 use raft::{GroupId, NodeId, Role};
@@ -23,14 +23,7 @@ pub(crate) struct GetHeldBack(Vec<GroupId>);
 
 plain_messages!(GetHeldBack, Vec<HeldPartition>);
 
-impl Call for GetHeldBack {
-    type Reply = Vec<HeldPartition>;
-    const KIND: u8 = 124;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetHeldBack => Vec<HeldPartition>, 124, Safe);
 
 impl Replicas {
     /// Returns the partitions of `topics`, or of all topics, whose last stable offset is below

@@ -2,7 +2,7 @@
 //! source, and its transactions.
 
 use super::{READ_TIMEOUT, Replicas};
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use protocol::api::{CompactionMark, PartitionEnds, PartitionHistory, TransactionHistory};
 use protocol::{PartitionId, TopicName};
 use serde::{Deserialize, Serialize};
@@ -17,14 +17,7 @@ use tokio::time::Instant;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetHistory;
 
-impl Call for GetHistory {
-    type Reply = PartitionHistory;
-    const KIND: u8 = 8;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetHistory => PartitionHistory, 8, Safe);
 
 /// Requests a partition's leader epochs, offsets and transactions from its leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -41,14 +34,7 @@ pub struct HistoryWithTransactions {
     pub open: Vec<TransactionalId>,
 }
 
-impl Call for GetTransactionHistory {
-    type Reply = HistoryWithTransactions;
-    const KIND: u8 = 123;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetTransactionHistory => HistoryWithTransactions, 123, Safe);
 
 plain_messages!(GetHistory, PartitionHistory, GetTransactionHistory, HistoryWithTransactions);
 

@@ -1,7 +1,7 @@
 //! Finds the first record that a committed read from an offset returns, and its time.
 
 use super::Replicas;
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use protocol::TopicPartition;
 use protocol::api::Isolation;
 use serde::{Deserialize, Serialize};
@@ -23,14 +23,7 @@ pub(crate) struct TimedRecord {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindOldest(Vec<(u64, Option<TimedRecord>)>);
 
-impl Call for FindOldest {
-    type Reply = Vec<Option<TimedRecord>>;
-    const KIND: u8 = 212;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(FindOldest => Vec<Option<TimedRecord>>, 212, Safe);
 
 plain_messages!(FindOldest, Vec<Option<TimedRecord>>);
 

@@ -5,7 +5,7 @@
 //! must not be stale asks the leader for the end of the log, and waits for the task to get there.
 
 use super::{Fetch, Fetched, GetTail, Replicas};
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use protocol::PartitionId;
 use protocol::api::{CopyKind, RECOVERY_EPOCH_STEP};
 use protocol::batch::{BatchError, RecordBatch};
@@ -95,14 +95,7 @@ pub(crate) struct Revision(u64);
 
 plain_messages!(GetRevision, Revision);
 
-impl Call for GetRevision {
-    type Reply = Revision;
-    const KIND: u8 = 140;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetRevision => Revision, 140, Safe);
 
 impl Serve<GetRevision> for Replicas {
     async fn serve(

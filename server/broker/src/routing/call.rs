@@ -178,6 +178,21 @@ macro_rules! plain_messages {
 }
 pub(crate) use plain_messages;
 
+/// Implements [`Call`] from its reply, its kind, its [`RetrySafety`].
+macro_rules! declare_call {
+    ($call:ty => $reply:ty, $kind:literal, $safety:ident) => {
+        impl $crate::routing::Call for $call {
+            type Reply = $reply;
+            const KIND: u8 = $kind;
+
+            fn retry_safety(&self) -> $crate::routing::RetrySafety {
+                $crate::routing::RetrySafety::$safety
+            }
+        }
+    };
+}
+pub(crate) use declare_call;
+
 plain_messages!((), bool);
 
 /// Rejects trailing bytes after a message that has no record batches.

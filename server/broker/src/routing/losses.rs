@@ -40,12 +40,12 @@ impl Router {
         Some(part.attach_to(to_error(description)))
     }
 
-    /// Names the first loss, with the command that accepts it.
-    pub(crate) fn describe_loss(&self, group: GroupId) -> Option<String> {
-        Some(self.find_loss(group, None)?.1)
-    }
-
-    fn find_loss(&self, group: GroupId, offset: Option<u64>) -> Option<(LostPart, String)> {
+    /// Returns the loss at an offset, or else the first one, and names the command that accepts it.
+    pub(crate) fn find_loss(
+        &self,
+        group: GroupId,
+        offset: Option<u64>,
+    ) -> Option<(LostPart, String)> {
         let parts = self.lost(group);
         let part = match offset {
             // Entries without records precede the records at the same offset.

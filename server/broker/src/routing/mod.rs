@@ -39,8 +39,8 @@ mod relay;
 
 pub use call::NotServed;
 pub(crate) use call::{
-    Call, Lateness, Message, RetrySafety, decode_request, encode_not_served, encode_reply,
-    plain_messages, reject_trailing_bytes, undecodable, with_stages,
+    Call, Lateness, Message, RetrySafety, declare_call, decode_request, encode_not_served,
+    encode_reply, plain_messages, reject_trailing_bytes, undecodable, with_stages,
 };
 #[cfg(fuzzing)]
 pub(crate) use call::{reencode_reply, reencode_request};

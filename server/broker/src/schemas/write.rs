@@ -10,7 +10,7 @@ use super::rollbacks::{self, Evidence};
 use super::{SchemaTopicOwner, Schemas};
 use crate::cluster::NewTopic;
 use crate::replicas::AppendBatch;
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use protocol::PartitionId;
 use protocol::api::{CopyKind, CopyState};
 use protocol::batch::{BatchBuilder, Compression};
@@ -42,14 +42,7 @@ pub(crate) struct Verdict(Result<ChangeOutcome, RegistryError>);
 
 plain_messages!(ChangeSchemas, Verdict);
 
-impl Call for ChangeSchemas {
-    type Reply = Verdict;
-    const KIND: u8 = 141;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::NonIdempotent
-    }
-}
+declare_call!(ChangeSchemas => Verdict, 141, NonIdempotent);
 
 impl Schemas {
     /// Carries out a change, and creates the topic for the first one.

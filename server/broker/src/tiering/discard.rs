@@ -2,7 +2,7 @@
 //! decides this.
 
 use super::Tiering;
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use protocol::TopicPartition;
 use raft::GroupId;
 use serde::{Deserialize, Serialize};
@@ -24,27 +24,13 @@ pub(crate) struct DiscardOffsets(u64);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Discarded(Range<u64>);
 
-impl Call for DiscardOffsets {
-    type Reply = Discarded;
-    const KIND: u8 = 152;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Idempotent
-    }
-}
+declare_call!(DiscardOffsets => Discarded, 152, Idempotent);
 
 /// Discards the offsets around this one if they cannot be read now, whatever the cause.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ForceDiscard(u64);
 
-impl Call for ForceDiscard {
-    type Reply = Discarded;
-    const KIND: u8 = 154;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Idempotent
-    }
-}
+declare_call!(ForceDiscard => Discarded, 154, Idempotent);
 
 plain_messages!(DiscardOffsets, ForceDiscard, Discarded);
 

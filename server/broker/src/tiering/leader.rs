@@ -336,10 +336,9 @@ impl Tiering {
         let needs_space =
             policy.uploads && self.replicas.is_on_low_disk(partition.raft_group().id());
         // A hole that could not be healed leaves the log with its segment.
-        let is_unhealed =
-            || self.cluster.healer.verdicts().contains_key(&partition.raft_group().id());
+        let unhealed = || self.cluster.diagnoses()?.of_damage(partition.raft_group().id());
         let damaged_below =
-            damaged_below(partition, tier.end).filter(|_| policy.uploads && is_unhealed());
+            damaged_below(partition, tier.end).filter(|_| policy.uploads && unhealed().is_some());
         let is_urgent = needs_space || damaged_below.is_some();
         // With equal limits, retention deletes the records from both tiers at once.
         if start >= tier.end || (policy.local_retention == policy.retention && !is_urgent) {

@@ -8,7 +8,7 @@ use super::error::TieringError;
 use super::ownership::Ownership;
 use super::{Tiering, check_interval};
 use crate::cluster::{has_tiered_topic, marker_path};
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use server_core::fan_out::join_all;
@@ -46,14 +46,7 @@ pub(crate) struct LocationCheck {
     has_failed: bool,
 }
 
-impl Call for CheckLocation {
-    type Reply = LocationCheck;
-    const KIND: u8 = 156;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(CheckLocation => LocationCheck, 156, Safe);
 
 plain_messages!(CheckLocation, LocationCheck);
 

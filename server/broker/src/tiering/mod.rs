@@ -25,7 +25,6 @@ mod manifests;
 mod ownership;
 mod recovery;
 mod sealing;
-mod sources;
 mod status;
 mod sweep;
 

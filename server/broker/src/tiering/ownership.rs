@@ -16,7 +16,7 @@
 use super::error::TieringError;
 use super::leader::deadline;
 use super::{Tiering, check_interval};
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::tier_location::{Generation, LocationChange, TAKEOVER_STEP};
@@ -126,14 +126,7 @@ pub(crate) struct ChangeLocation(LocationChange);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct LocationChanged(Option<u64>);
 
-impl Call for ChangeLocation {
-    type Reply = LocationChanged;
-    const KIND: u8 = 155;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Idempotent
-    }
-}
+declare_call!(ChangeLocation => LocationChanged, 155, Idempotent);
 
 plain_messages!(ChangeLocation, LocationChanged);
 

@@ -145,6 +145,10 @@ pub(super) fn list_aborts(
     if planted!(AbortWithoutMarker) {
         return aborted;
     }
+    if planted!(AbortEndsAtStandIn) {
+        aborted.retain(|transaction| !skips_marker(batches, transaction));
+        return aborted;
+    }
     let markers: BTreeSet<(i64, u64)> = batches
         .iter()
         .filter(|batch| batch.is_control())
@@ -241,7 +245,7 @@ fn base_offset(batch: &RecordBatch) -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use proptest::prelude::*;
     use protocol::batch::{Compression, Record};
@@ -324,7 +328,10 @@ mod tests {
     }
 
     /// Returns the offsets that a Kafka client delivers.
-    fn delivered(batches: &[RecordBatch], listed: &[AbortedTransaction]) -> Vec<u64> {
+    pub(in crate::partition) fn delivered(
+        batches: &[RecordBatch],
+        listed: &[AbortedTransaction],
+    ) -> Vec<u64> {
         let mut listed = listed.iter().peekable();
         let mut aborting = BTreeSet::new();
         let mut offsets = Vec::new();

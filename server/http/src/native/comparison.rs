@@ -1,4 +1,4 @@
-//! `/v1/cluster/comparison` and `/v1/cluster/repair`: compares and repairs the replicas of a log.
+//! Diagnoses, compares and repairs the replicas of a log.
 
 use super::topic::TimeParams;
 use crate::derives::{IntoParams, ToSchema};
@@ -8,7 +8,7 @@ use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
 use protocol::TopicName;
-use protocol::api::{ComparableLogs, ComparisonPage, ReplicaRepair};
+use protocol::api::{ComparableLogs, ComparisonPage, Diagnosis, ReplicaRepair};
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use server_core::error::Error;
@@ -20,6 +20,15 @@ use server_core::error::Error;
 pub(super) struct LogsParams {
     /// List only the partitions of this topic.
     topic: Option<String>,
+}
+
+/// The query parameter that names a log.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct LogParams {
+    /// The name of the log: `metadata`, `coordinator n` or `topic-partition`.
+    log: String,
 }
 
 /// A request to compare one part of a log.
@@ -48,6 +57,21 @@ pub(super) struct RepairRequest {
     accept_loss: bool,
 }
 
+/// Explains what is wrong with a log.
+///
+/// Names the finding of each replica, the event that Ottla waits for, and the command that would
+/// continue without it, with the data that this would give up. It reads no log and changes nothing.
+#[openapi_macros::operation(
+    get, path = "/v1/cluster/diagnosis", tag = "cluster", params(LogParams),
+    responses((status = 200, description = "The state of every replica", body = Diagnosis))
+)]
+pub(super) async fn diagnose_log(
+    State(state): State<HttpState>,
+    QueryParams(query): QueryParams<LogParams>,
+) -> Result<Json<Diagnosis>, Error> {
+    state.broker.repairs().diagnose(&query.log).await.map(Json)
+}
+
 /// Lists the logs whose replicas can be compared.
 #[openapi_macros::operation(
     get, path = "/v1/cluster/comparison", tag = "cluster", params(LogsParams),
@@ -58,7 +82,7 @@ pub(super) async fn comparable_logs(
     QueryParams(query): QueryParams<LogsParams>,
 ) -> Result<Json<ComparableLogs>, Error> {
     let topic = query.topic.as_deref().map(TopicName::new).transpose()?;
-    state.broker.comparisons().logs(topic.as_ref()).map(Json)
+    state.broker.repairs().logs(topic.as_ref()).map(Json)
 }
 
 /// Compares the replicas of a log.
@@ -76,7 +100,7 @@ pub(super) async fn compare_replicas(
 ) -> Result<Json<ComparisonPage>, Error> {
     let deadline = state.deadline(query.timeout_ms)?;
     let ComparisonRequest { log, from, until } = body;
-    state.broker.comparisons().compare(&log, from, until, deadline).await.map(Json)
+    state.broker.repairs().compare(&log, from, until, deadline).await.map(Json)
 }
 
 /// Replaces the replicas of a log that differ from the one on a broker.
@@ -95,5 +119,5 @@ pub(super) async fn repair_replicas(
 ) -> Result<Json<ReplicaRepair>, Error> {
     let deadline = state.deadline(query.timeout_ms)?;
     let RepairRequest { log, source, accept_loss } = body;
-    state.broker.comparisons().repair(&log, NodeId(source), accept_loss, deadline).await.map(Json)
+    state.broker.repairs().repair(&log, NodeId(source), accept_loss, deadline).await.map(Json)
 }

@@ -69,6 +69,7 @@ pub(super) fn routes() -> Routes {
         .merge(routes!(what_if::what_if))
         .merge(routes!(comparison::comparable_logs, comparison::compare_replicas))
         .merge(routes!(comparison::repair_replicas))
+        .merge(routes!(comparison::diagnose_log))
         .merge(routes!(recovery::recover))
         .merge(routes!(users::list))
         .merge(routes!(users::set, users::remove))

@@ -69,7 +69,7 @@ pub(super) async fn recover(
     QueryParams(query): QueryParams<TimeParams>,
     JsonBody(losses): JsonBody<Losses>,
 ) -> Result<Json<RecoveryResponse>, Error> {
-    let cluster = state.broker.cluster();
+    let repairs = state.broker.repairs();
     if let Some(confirmed) = losses.cluster_id {
         check_cluster_id(&state, confirmed)?;
     }
@@ -79,7 +79,7 @@ pub(super) async fn recover(
     request.from = losses.from;
     request.reuse_offsets = losses.reuse_offsets;
     request.recreate_coordinators = losses.recreate_coordinators;
-    let planning = cluster.plan_recovery(&request, state.deadline(query.timeout_ms)?);
+    let planning = repairs.plan_recovery(&request, state.deadline(query.timeout_ms)?);
     let plan = Box::pin(planning).await.map_err(as_body_error)?;
     let stored = Box::pin(state.broker.tiering().stored_beyond(plan.report())).await;
     if losses.cluster_id.is_none() {
@@ -88,7 +88,7 @@ pub(super) async fn recover(
     if !request.reuse_offsets {
         check_no_reuse(&stored)?;
     }
-    let applying = cluster.apply_recovery(plan, state.deadline(query.timeout_ms)?);
+    let applying = repairs.apply_recovery(plan, state.deadline(query.timeout_ms)?);
     let report = Box::pin(applying).await.map_err(as_body_error)?;
     Ok(Json(RecoveryResponse { report, stored }))
 }

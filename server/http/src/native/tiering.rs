@@ -168,7 +168,7 @@ pub(super) async fn discard(
 ) -> Result<Json<Discarded>, Error> {
     let deadline = state.deadline(query.timeout_ms)?;
     let at = TopicPartition::new(topic, partition);
-    let loss = Box::pin(state.broker.losses().discard(&at, offset, force, deadline)).await?;
+    let loss = state.broker.repairs().discard(&at, offset, force, deadline).await?;
     let offsets = loss.offsets.iter();
     let offsets: Vec<_> = offsets
         .map(|it| DiscardedOffsets { first_offset: it.start, last_offset: it.end - 1 })

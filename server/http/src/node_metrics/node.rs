@@ -150,9 +150,9 @@ fn raft_groups(out: &mut DescriptorEncoder<'_>, metrics: &Metrics) -> Result<(),
 
 /// Encodes the results of comparing replicas.
 fn comparisons(out: &mut DescriptorEncoder<'_>, broker: &Broker) -> Result<(), fmt::Error> {
-    let comparisons = broker.comparisons();
+    let comparisons = &broker.repairs().comparisons;
     let help = "Local leaders whose replicas have different records or state";
-    gauge(out, "raft_groups_differing", help, to_u64(comparisons.differing_logs()))?;
+    gauge(out, "raft_groups_differing", help, to_u64(broker.cluster().differing_groups().len()))?;
     let help = "Records that local leaders have compared with other replicas";
     counter(out, "raft_compared_records", help, comparisons.compared_records())?;
     let help = "Comparisons in which local leaders have found a new difference";

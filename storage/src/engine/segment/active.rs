@@ -4,8 +4,9 @@ use super::extent::Extent;
 use super::file::SegmentFile;
 use super::frame::{Batches, FrameWriteBatch, to_u64, to_usize};
 use super::sealed::SealedSegmentHandle;
+use super::sync_record::SyncRecord;
+use crate::Index;
 use crate::engine::Frame;
-use crate::{Index, Position};
 use parking_lot::Mutex;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -20,13 +21,11 @@ pub(super) struct ActiveSegmentWriter {
     /// The fixed length of the file, so that an append does not have to update the file size.
     segment_bytes: u64,
     writer: Mutex<()>,
-    /// The last entry of the torn tail that recovery has truncated.
-    pub(super) torn_end: Option<Position>,
 }
 
 impl ActiveSegmentWriter {
     pub(super) fn new(file: Arc<SegmentFile>, segment_bytes: u64) -> Self {
-        Self { file, segment_bytes, writer: Mutex::new(()), torn_end: None }
+        Self { file, segment_bytes, writer: Mutex::new(()) }
     }
 
     pub(super) fn file(&self) -> &Arc<SegmentFile> {
@@ -53,9 +52,14 @@ impl ActiveSegmentWriter {
             }
             next = next.next();
         }
+        let Some(last) = frames.last() else { return Ok(()) };
         let batch = FrameWriteBatch::encode_with(frames, self.file.seed, batches)?;
-        let written = self.file.file.write_all_at(end, &mut batch.slices());
+        let mut slices = batch.slices();
+        let record = SyncRecord::of_write(last.header.position, end, &slices);
+        let written = self.file.file.write_all_at(end, &mut slices);
         written.map_err(|error| self.file.poison_with("write", &error))?;
+        // A sync announces every entry that it makes durable, so the record precedes the extent.
+        self.file.sync_record.lock().append(record);
         self.file.publish(|extent| {
             for frame in frames {
                 extent.push(&frame.header);
@@ -77,6 +81,7 @@ impl ActiveSegmentWriter {
             None if next == self.file.id.first => Extent::empty(next).end,
             None => return self.check_ends_at(next),
         };
+        self.file.withdraw_sync_records()?;
         self.shorten(end.position).inspect_err(|error| self.file.poison(error))?;
         self.file.cursors.lock().clear();
         self.file.publish(|extent| extent.truncate(end));

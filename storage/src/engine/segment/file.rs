@@ -9,6 +9,7 @@ use super::frame::{
     ChecksumSeed, FRAME_HEADER_BYTES, FrameHeader, FrameHeaderError, to_u64, to_usize,
 };
 use super::header::HEADER_BYTES;
+use super::sync_record::{ANNOUNCEMENT, CONFIRMATION, SyncRecord};
 use super::window::ReadAheadBuffer;
 use crate::disk::DiskFile;
 use crate::engine::SegmentId;
@@ -45,6 +46,7 @@ pub(super) struct SegmentFile {
     /// Held during a sync. The kernel reports a write error to only one of two concurrent syncs of
     /// a descriptor.
     sync_lock: Mutex<()>,
+    pub(super) sync_record: Mutex<SyncRecord>,
 }
 
 impl SegmentFile {
@@ -67,6 +69,7 @@ impl SegmentFile {
             poison: OnceLock::new(),
             synced_position: AtomicU64::new(end),
             sync_lock: Mutex::new(()),
+            sync_record: Mutex::default(),
         }
     }
 
@@ -123,6 +126,29 @@ impl SegmentFile {
     pub(super) fn write_back(&self) -> io::Result<()> {
         let _exclusive = self.sync_lock.lock();
         self.check_health()?;
+        let announced = Some(self.sync_record.lock().clone()).filter(SyncRecord::is_pending);
+        let Some(announced) = announced else { return self.sync_data() };
+        self.write_record(&announced, ANNOUNCEMENT)?;
+        self.sync_data()?;
+        let confirmation = self.sync_record.lock().confirm(&announced);
+        self.write_record(&confirmation, CONFIRMATION)
+    }
+
+    /// Durably withdraws the records of the last sync. A truncation would otherwise look like a
+    /// loss of confirmed entries.
+    pub(super) fn withdraw_sync_records(&self) -> io::Result<()> {
+        let _exclusive = self.sync_lock.lock();
+        *self.sync_record.lock() = SyncRecord::default();
+        self.write_record(&SyncRecord::default(), ANNOUNCEMENT)?;
+        self.write_record(&SyncRecord::default(), CONFIRMATION)?;
+        self.sync_data()
+    }
+
+    fn write_record(&self, record: &SyncRecord, position: u64) -> io::Result<()> {
+        record.write(&*self.file, position).map_err(|error| self.poison_with("write", &error))
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
         self.file.sync_data().map_err(|error| self.poison_with("sync", &error))
     }
 

@@ -6,6 +6,8 @@
 //! 32 base offset u64   40 salt u64   48 crc u32 over 0..48   …zeros up to 4096
 //! ```
 //!
+//! Two later sectors of the block get the records of the last sync (see `sync_record`).
+//!
 //! The header is made durable before the file is renamed to its segment name (see `spares`). A
 //! segment file without a valid header is therefore corrupt, unless the whole file is empty.
 

@@ -40,6 +40,7 @@ mod sealed;
 mod search;
 mod spares;
 mod stored_index;
+mod sync_record;
 mod versions;
 mod window;
 
@@ -52,12 +53,12 @@ pub(crate) use versions::Versions;
 
 use super::batches::{BatchRead, ReadPlan};
 use super::repair::{Rebuild, Search};
-use super::{Engine, Frame, KnownSegmentState, ListedSegment, NextFrames, RecoverError, SegmentId};
+use super::{
+    Engine, Frame, KnownSegmentState, LastSync, ListedSegment, NextFrames, RecoverError, SegmentId,
+};
 use crate::disk::{Disk, DiskFile};
 use crate::finding::{Finding, Restart};
-use crate::{
-    Fault, GroupId, Header, Index, MemoryPart, Offset, Position, StoreMemory, StoredEntry,
-};
+use crate::{Fault, GroupId, Header, Index, MemoryPart, Offset, StoreMemory, StoredEntry, planted};
 use active::ActiveSegmentWriter;
 use barrier::sync_each;
 use extent::Extent;
@@ -424,6 +425,9 @@ impl SegmentEngine {
     /// Moves a file away that a compaction has replaced. The segment is then missing, and is
     /// healed.
     fn set_aside_if_superseded(&self, id: SegmentId) -> io::Result<()> {
+        if planted!(CompactionUndone) {
+            return Ok(());
+        }
         // The row is read first, because a compaction writes it after its file is in place.
         let Some(oldest) = self.versions.oldest(id)? else { return Ok(()) };
         if !self.salt_on_disk(id)?.is_some_and(|salt| versions::is_superseded(salt, oldest)) {
@@ -493,7 +497,7 @@ impl SegmentEngine {
             file.sync_data()?;
         }
         let end = scan.extent.end.position;
-        let mut active = self.new_writer(header, file, scan.extent);
+        let active = self.new_writer(header, file, scan.extent);
         match decision {
             TailRecoveryDecision::Intact => {}
             TailRecoveryDecision::Truncate { after } => {
@@ -501,7 +505,6 @@ impl SegmentEngine {
                 let later = scan.observations.has_later_frames;
                 let stop = scan.observations.stop;
                 tracing::warn!(%path, byte = end, ?after, ?stop, later, "truncating a torn tail");
-                active.torn_end = scan.torn_end;
                 active.truncate_to_extent()?;
             }
             TailRecoveryDecision::Reject { reason } => {
@@ -790,10 +793,14 @@ impl Engine for SegmentEngine {
         }
     }
 
-    fn torn_end(&self, segment: SegmentId) -> Option<Position> {
-        match self.slot(segment).ok()? {
-            SegmentSlot::Active(active) => active.torn_end,
-            SegmentSlot::Sealed(_) => None,
+    fn last_sync(&self, segment: SegmentId) -> io::Result<LastSync> {
+        match self.open_if_present(segment)? {
+            Some(file)
+                if FileHeader::read_corrected(&*file)?.is_some_and(|it| it.id == segment) =>
+            {
+                sync_record::last_sync(&*file)
+            }
+            Some(_) | None => Ok(LastSync::default()),
         }
     }
 

@@ -9,7 +9,7 @@ use super::recovery::{ScanObservations, ScanStopReason};
 use super::window::ReadAheadBuffer;
 use crate::disk::DiskFile;
 use crate::engine::KnownSegmentState;
-use crate::{Header, Index, Position, planted};
+use crate::{Header, Index, planted};
 use std::io;
 
 /// The read buffer size of a scan. It is small because a node scans one segment per replica at
@@ -23,8 +23,6 @@ pub(super) struct Scan {
     pub(super) extent: Extent,
     /// The position of the first frame that no durability claim covers.
     pub(super) unclaimed_position: u64,
-    /// The last entry after the intact frames whose frame header is valid.
-    pub(super) torn_end: Option<Position>,
     pub(super) observations: ScanObservations,
 }
 
@@ -73,9 +71,7 @@ pub(super) fn scan(
         has_later_frames: later.is_some(),
         claim,
     };
-    let torn_end =
-        stop_header.map(|frame| frame.header.position).max(later.map(|later| later.last));
-    Ok(Scan { headers, extent, unclaimed_position, torn_end, observations })
+    Ok(Scan { headers, extent, unclaimed_position, observations })
 }
 
 /// Reads the frame at the end of the extent. If there is no valid frame, returns the reason, with
@@ -119,11 +115,10 @@ fn next_frame(
 }
 
 /// Evidence of valid frame headers after the position where the scan stopped, with their highest
-/// claim and position.
+/// claim.
 #[derive(Clone, Copy)]
 struct FramesAfterStop {
     claim: Option<Index>,
-    last: Position,
 }
 
 /// Searches every aligned position from `from` to the end of the file for valid frame headers,
@@ -149,9 +144,7 @@ fn search_later_frames(
                 && let Ok(frame) = FrameHeader::decode(candidate, seed)
             {
                 let claim = later.and_then(|later| later.claim).max(frame.durable);
-                let found = frame.header.position;
-                let last = later.map_or(found, |later| later.last.max(found));
-                later = Some(FramesAfterStop { claim, last });
+                later = Some(FramesAfterStop { claim });
             }
             start += to_usize(ALIGN_BYTES);
         }
@@ -167,7 +160,7 @@ fn search_later_frames(
 mod tests {
     use super::*;
     use crate::disk::{Disk, FaultyDisk};
-    use crate::{EntryKind, Offset, Term};
+    use crate::{EntryKind, Offset, Position, Term};
     use std::io::IoSlice;
     use std::path::Path;
     use std::sync::Arc;

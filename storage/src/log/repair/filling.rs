@@ -59,7 +59,7 @@ impl Filling {
     }
 
     /// Adds an entry, unless the segment has it intact. Fails unless its offsets fit the hole.
-    pub(super) fn add(&mut self, entry: StoredEntry) -> io::Result<()> {
+    pub(crate) fn add(&mut self, entry: StoredEntry) -> io::Result<()> {
         let header = entry.header;
         let index = header.position.index;
         self.keep_below(index)?;

@@ -48,15 +48,15 @@ impl Layout {
                 continue;
             }
             let successor = firsts.range((Bound::Excluded(first), Bound::Unbounded)).next();
+            let id = SegmentId { group, first };
             let end = match (successor, last_end) {
-                (Some(next), _) => {
-                    let id = SegmentId { group, first: *next };
-                    End::Before(*next, base_offset_of(engine, id, &rows)?)
+                (Some(&first), _) => {
+                    End::Before(first, base_offset_of(engine, SegmentId { group, first }, &rows)?)
                 }
                 (None, Some(end)) => End::Closed(end, closed_terms(state, group, first, end)?),
-                (None, None) => End::Open(durable),
+                (None, None) => End::Open(durable.max(engine.last_sync(id)?.confirmed)),
             };
-            let bounds = Bounds { id: SegmentId { group, first }, base_offset, previous_term, end };
+            let bounds = Bounds { id, base_offset, previous_term, end };
             let survey = bounds.survey(engine)?;
             (first, base_offset) = survey.next();
             previous_term = survey.last_term();

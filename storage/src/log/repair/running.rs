@@ -32,7 +32,7 @@ impl LogCore {
     }
 
     /// Surveys the segments in which reads have failed, and returns all known holes.
-    pub(in crate::log) fn examine(self: &Arc<Self>) -> io::Result<Damage> {
+    pub(crate) fn examine(self: &Arc<Self>) -> io::Result<Damage> {
         self.check()?;
         let _only_survey = self.surveying.lock();
         let suspects = self.lock().damage.suspects.clone();
@@ -85,13 +85,13 @@ impl LogCore {
         }
     }
 
-    pub(super) fn outline(&self) -> Outline {
+    pub(crate) fn outline(&self) -> Outline {
         let inner = self.lock();
         let purged = inner.purged.map(|purged| purged.position);
         Outline { purged, terms: inner.terms.as_slice().to_vec(), tail: None }
     }
 
-    pub(super) fn read_intact(
+    pub(crate) fn read_intact(
         self: &Arc<Self>,
         mut entries: Range<Index>,
         bytes_max: usize,
@@ -110,8 +110,12 @@ impl LogCore {
         self.entries(entries, bytes_max)
     }
 
+    pub(crate) fn begin(self: &Arc<Self>, segment: Index) -> io::Result<Option<Filling>> {
+        self.survey(segment)?.map(|it| Filling::begin(&self.shared.engine, it)).transpose()
+    }
+
     /// Seals and surveys a segment, unless it has been removed.
-    pub(super) fn survey(self: &Arc<Self>, first: Index) -> io::Result<Option<Survey>> {
+    fn survey(self: &Arc<Self>, first: Index) -> io::Result<Option<Survey>> {
         if self.lock().catalogue.active.as_ref().is_some_and(|active| active.first == first) {
             self.seal()?;
         }
@@ -133,7 +137,7 @@ impl LogCore {
         if self.sealed_bounds(bounds.id.first).as_ref() == Some(bounds) {
             return Ok(());
         }
-        Err(super::changed(bounds))
+        Err(io::Error::other(format!("segment {} changed during its repair", bounds.id.first)))
     }
 
     fn publish(&self, Survey { bounds, holes, .. }: Survey) {
@@ -152,7 +156,7 @@ impl LogCore {
         note.store(&self.shared.state, self.group())
     }
 
-    pub(super) fn fill(&self, filling: &mut Filling, entry: StoredEntry) -> io::Result<()> {
+    pub(crate) fn fill(&self, filling: &mut Filling, entry: StoredEntry) -> io::Result<()> {
         // Appends wait only for the entry itself, which the sled engine writes in place.
         filling.keep_below(entry.header.position.index)?;
         let _rows = self.lock_rows();
@@ -160,7 +164,7 @@ impl LogCore {
         filling.add(entry)
     }
 
-    pub(super) fn finish(&self, filling: Filling) -> io::Result<()> {
+    pub(crate) fn finish(&self, filling: Filling) -> io::Result<()> {
         let _only_survey = self.surveying.lock();
         self.install(filling)?;
         // A count may have passed over the holes in the meantime.

@@ -8,7 +8,7 @@ use super::layout::Layout;
 use super::note::DamageNote;
 use super::survey::{Bounds, End, Survey};
 use crate::engine::RecoverError;
-use crate::hole::Damage;
+use crate::hole::{Damage, Outline};
 use crate::log::catalogue::SegmentRow;
 use crate::log::core::{durable_mark, put_durable_mark, row_key};
 use crate::log::notes::{Note, store_note};
@@ -28,12 +28,16 @@ pub(crate) struct UnopenedLog<'a> {
 }
 
 impl UnopenedLog<'_> {
-    pub(super) fn layout(self) -> io::Result<Layout> {
+    pub(crate) fn outline(self) -> io::Result<Outline> {
+        Ok(self.layout()?.outline())
+    }
+
+    fn layout(self) -> io::Result<Layout> {
         Layout::load(&self.shared.engine, &self.shared.state, self.group)
     }
 
     /// Surveys the segments that opening the log reads or rejects, and those with known holes.
-    pub(super) fn examine(self) -> io::Result<Damage> {
+    pub(crate) fn examine(self) -> io::Result<Damage> {
         let SharedLogResources { engine, state, .. } = self.shared;
         let note = DamageNote::load(state, self.group)?;
         let packs = state.get(Table::Node, &packs_key(self.group))?;
@@ -64,7 +68,7 @@ impl UnopenedLog<'_> {
         // examination would skip its holes if it is sealed.
         DamageNote::new(&damage.holes).store(state, self.group)?;
         for survey in rewrites {
-            self.finish(self.begin(survey)?)?;
+            self.finish(self.refill(survey)?)?;
         }
         Ok(damage)
     }
@@ -86,7 +90,7 @@ impl UnopenedLog<'_> {
         note.store(&self.shared.state, self.group)
     }
 
-    pub(super) fn read_intact(
+    pub(crate) fn read_intact(
         self,
         range: &Range<Index>,
         bytes_max: usize,
@@ -127,14 +131,15 @@ impl UnopenedLog<'_> {
         Ok(entries)
     }
 
-    pub(super) fn survey(self, first: Index) -> io::Result<Option<Survey>> {
-        match self.layout()?.segments.into_iter().find(|(bounds, _)| bounds.id.first == first) {
-            Some((bounds, None)) => bounds.survey(&self.shared.engine).map(Some),
-            found => Ok(found.and_then(|(_, survey)| survey)),
-        }
+    pub(crate) fn begin(self, segment: Index) -> io::Result<Option<Filling>> {
+        let mut segments = self.layout()?.segments.into_iter();
+        let Some((bounds, survey)) = segments.find(|(it, _)| it.id.first == segment) else {
+            return Ok(None);
+        };
+        self.refill(survey.map_or_else(|| bounds.survey(&self.shared.engine), Ok)?).map(Some)
     }
 
-    pub(super) fn begin(self, survey: Survey) -> io::Result<Filling> {
+    fn refill(self, survey: Survey) -> io::Result<Filling> {
         // The new file may not show how far the log reached, so the durable mark must.
         if matches!(survey.bounds.end, End::Open(_)) {
             self.expect_entries(survey.tail.map_or(survey.next().0, |tail| tail.durable))?;
@@ -142,7 +147,7 @@ impl UnopenedLog<'_> {
         Filling::begin(&self.shared.engine, survey)
     }
 
-    pub(super) fn finish(self, mut filling: Filling) -> io::Result<()> {
+    pub(crate) fn finish(self, mut filling: Filling) -> io::Result<()> {
         filling.complete()?;
         filling.install()?;
         let survey = filling.survey.bounds.clone().survey(&self.shared.engine)?;
@@ -189,7 +194,7 @@ impl UnopenedLog<'_> {
 
     /// Removes the entries from `from` on. The durable mark is lowered last, so that the log is
     /// still damaged after a crash in between.
-    pub(super) fn cut(self, from: Index) -> io::Result<()> {
+    pub(crate) fn cut(self, from: Index) -> io::Result<()> {
         let SharedLogResources { engine, state, .. } = self.shared;
         store_note::<Marker>(state, self.group, Note::ClosedAt, None)?;
         self.expect_entries(from.next())?;

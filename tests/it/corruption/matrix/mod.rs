@@ -7,7 +7,7 @@ pub mod case;
 mod damage;
 pub mod files;
 mod loss;
-mod model;
+pub mod model;
 mod operator;
 pub mod stage;
 

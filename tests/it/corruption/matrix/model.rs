@@ -278,7 +278,7 @@ fn values(page: &Value) -> impl Iterator<Item = (u64, String)> {
     records.map(|it| (it["offset"].as_u64().unwrap(), it["value"].as_str().unwrap().to_owned()))
 }
 
-async fn read_records(
+pub async fn read_records(
     stage: &impl Stage,
     isolation: &str,
 ) -> Result<BTreeMap<u64, String>, String> {

@@ -2,6 +2,7 @@
 //! scrubs and comparisons would find the damage first.
 
 mod differences;
+mod last_write;
 mod moves;
 mod purges;
 mod restarts;

@@ -7,7 +7,7 @@ impl Cluster {
     /// Asserts that all replicas of a healthy cluster can be compared, and agree.
     pub async fn compare_replicas(&self) {
         let (_, broker) = self.brokers().next().unwrap();
-        let comparisons = broker.comparisons();
+        let comparisons = broker.repairs();
         for log in comparisons.logs(None).unwrap().logs {
             let mut from = None;
             loop {
@@ -27,7 +27,7 @@ impl Cluster {
     /// Asserts that no running node has found a difference, not even one that has ended since.
     pub(super) fn assert_no_alarm(&self) {
         for (node, broker) in self.brokers() {
-            let found = broker.comparisons().differences_found();
+            let found = broker.repairs().comparisons.differences_found();
             assert!(
                 found == 0,
                 "replicas differ, according to node {node}; `--log error` has the range"

@@ -1,9 +1,11 @@
 //! Runs the [corruption matrix](crate::matrix), with a process for each case.
 
+pub mod aftermath;
 mod nodes;
+pub mod power_cuts;
 
 use crate::matrix;
-use crate::matrix::case::Case;
+use crate::matrix::case::{Case, Subject};
 use crate::member::CORRUPTION_VARIABLE;
 use nodes::Nodes;
 use parking_lot::Mutex;
@@ -22,7 +24,8 @@ pub const FLAG: &str = "--matrix";
 pub async fn simulate(run: Run, parts: &str) -> Summary {
     let cases = Case::matching(&parts.split(',').collect::<Vec<_>>());
     let case = *cases.choose(&mut StdRng::seed_from_u64(run.seed)).expect("no case matches");
-    let mut nodes = Nodes::start_for(case, &run).await;
+    let has_tier = case.subject == Subject::Tiered;
+    let mut nodes = Nodes::of(case.spread.nodes(), case.engine, has_tier, &run).await;
     let commands = matrix::run(&mut nodes, case, run.seed).await;
     Summary {
         nodes: case.spread.nodes().try_into().unwrap(),

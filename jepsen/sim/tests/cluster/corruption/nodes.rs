@@ -1,13 +1,15 @@
 //! The simulated nodes of a case. Unlike in a round, nothing restarts a node that has failed.
 
 use crate::bucket::Bucket;
-use crate::matrix::case::{Case, Engine, Stop, Subject};
+use crate::matrix::case::{Engine, Stop};
 use crate::matrix::files;
 use crate::matrix::stage::{Stage, json_output};
-use crate::member::{Member, Topology};
+use crate::member::{Member, SIZES, Topology};
 use crate::outside::ClientNetworks;
 use futures::FutureExt;
 use raft::NodeId;
+use rand::RngExt;
+use rand::rngs::StdRng;
 use serde_json::Value;
 use server_core::config::FEATURE_LEVEL;
 use simulation::{PEER_PORT, Run, SimNetwork, Termination};
@@ -16,9 +18,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::EngineKind;
 use storage::disk::{Disk, FaultyDisk, RealDisk};
-use tokio::time::timeout;
+use storage::{EngineKind, GroupId};
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -38,25 +40,30 @@ pub struct Nodes {
     tasks: TaskTracker,
 }
 
+pub fn engine_of(run: &Run) -> Engine {
+    if run.engine == EngineKind::Sled { Engine::Sled } else { Engine::Segment }
+}
+
 impl Nodes {
-    pub async fn start_for(case: Case, run: &Run) -> Self {
+    /// Starts a cluster of `count` nodes.
+    pub async fn of(count: u64, engine: Engine, has_tier: bool, run: &Run) -> Self {
         let machines: Vec<NodeId> = (1..=CLIENTS.0).map(NodeId).collect();
         let wires = SimNetwork::new(run.seed, &machines, Arc::clone(&run.trace));
         wires.join(CLIENTS, &CancellationToken::new());
-        let engine = match case.engine {
+        let engine = match engine {
             Engine::Segment => EngineKind::Segment,
             Engine::Sled => EngineKind::Sled,
         };
         let member =
             |id| (id, Member::new(NodeId(id), engine, run.seed ^ (id << 48), FEATURE_LEVEL));
-        let ids: Vec<NodeId> = (1..=case.spread.nodes()).map(NodeId).collect();
+        let ids: Vec<NodeId> = (1..=count).map(NodeId).collect();
         let mut nodes = Self {
             topology: Topology {
                 initial_members: ids.clone(),
                 nodes: ids,
                 peer_port: PEER_PORT,
                 security: None,
-                bucket: (case.subject == Subject::Tiered).then(|| Bucket::new(run.seed)),
+                bucket: has_tier.then(|| Bucket::new(run.seed)),
                 racks: 1,
             },
             members: (1..=SUCCESSOR.0).map(member).collect(),
@@ -68,6 +75,39 @@ impl Nodes {
         nodes.start(&nodes.nodes()).await;
         assert!(nodes.exits.is_empty(), "new nodes do not start: {:?}", nodes.exits);
         nodes
+    }
+
+    /// Removes the checkpoints of a log on a stopped node, apart from the `kept` newest ones.
+    pub fn thin_checkpoints(&mut self, node: u64, group: GroupId, kept: usize) {
+        let machine = &mut self.members.get_mut(&node).unwrap().machine;
+        let life = machine.start_process(SIZES, &self.tasks).unwrap();
+        let log = life.store.log(group).unwrap();
+        for (position, _) in log.checkpoint_sizes().unwrap().into_iter().rev().skip(kept) {
+            log.drop_checkpoint(position.index).unwrap();
+        }
+        life.store.close().unwrap();
+        machine.terminate_process(&life, Termination::Killed, false);
+        life.ended.cancel();
+    }
+
+    /// Removes an entry from the database of a stopped node with the sled engine.
+    pub fn remove_rows(&self, node: u64, group: GroupId, index: u64) {
+        let path = self.members[&node].machine.dir().join("entries");
+        let database = sled::Config::new().path(path).flush_every_ms(None).open().unwrap();
+        let tree = database.open_tree("entries").unwrap();
+        for row in tree.scan_prefix([group.get(), index].map(u64::to_be_bytes).concat()) {
+            tree.remove(row.unwrap().0).unwrap();
+        }
+        tree.flush().unwrap();
+    }
+
+    /// Lets all disks stop in the middle of their next operations.
+    pub async fn stop_disks_midway(&self, rng: &mut StdRng) {
+        let disks = || self.topology.nodes.iter().map(|node| &self.members[&node.0].machine.disk);
+        disks().for_each(|disk| disk.stop_after(rng.random_range(0..8)));
+        for _ in (0..100).take_while(|_| disks().any(FaultyDisk::is_on)) {
+            sleep(Duration::from_millis(1)).await;
+        }
     }
 
     fn bucket(&self) -> &Bucket {

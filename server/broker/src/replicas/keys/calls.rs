@@ -5,7 +5,7 @@ use crate::replicas::leader_append::{durability, out_of_sequence};
 use crate::replicas::request::Writer;
 use crate::replicas::{AppendBatch, GetTail, Produced, Replicas};
 use crate::routing::{
-    Call, Lateness, Message, NotServed, RetrySafety, Serve, Target, plain_messages,
+    Call, Lateness, Message, NotServed, RetrySafety, Serve, Target, declare_call, plain_messages,
 };
 use bytes::Bytes;
 use protocol::batch::RecordBatch;
@@ -93,14 +93,7 @@ impl Call for ClaimKey {
     }
 }
 
-impl Call for FindKey {
-    type Reply = KeyUse;
-    const KIND: u8 = 203;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(FindKey => KeyUse, 203, Safe);
 
 impl Replicas {
     /// Returns the producers of a partition once this node leads it, and so knows all its keys.

@@ -3,7 +3,7 @@
 use super::Tiering;
 use crate::cluster::has_tiered_topic;
 use crate::replicas::LocalPartition;
-use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use serde::{Deserialize, Serialize};
 use server_core::fan_out::join_all;
 use server_core::metadata::{Image, METADATA_GROUP};
@@ -132,14 +132,7 @@ pub struct UnreadableOffsets {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetTierStatus;
 
-impl Call for GetTierStatus {
-    type Reply = TierStatus;
-    const KIND: u8 = 153;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-}
+declare_call!(GetTierStatus => TierStatus, 153, Safe);
 
 plain_messages!(GetTierStatus, TierStatus);
 

@@ -30,10 +30,6 @@ use storage::pack::PackIndex;
 use storage::{EntryKind, Index, Remains, Store, StoredEntry};
 use survey::Survey;
 
-/// The size of one read of intact entries. Each read of a log that is not open scans its last
-/// segment.
-const READ_BYTES: usize = 16 << 20;
-
 /// A replica with lost entries.
 pub struct DamagedReplica {
     pub store: Store,
@@ -163,17 +159,11 @@ impl DamagedReplica {
     /// Visits the intact entries in a range.
     fn visit(
         &self,
-        mut entries: Range<u64>,
+        entries: Range<u64>,
         mut visit: impl FnMut(&StoredEntry) -> io::Result<()>,
     ) -> io::Result<()> {
-        while !entries.is_empty() {
-            let range = Index::new(entries.start)..Index::new(entries.end);
-            let read = self.store.read_intact(self.group, range, READ_BYTES)?;
-            let Some(last) = read.last() else { break };
-            entries.start = last.header.position.index.next().get();
-            read.iter().try_for_each(&mut visit)?;
-        }
-        Ok(())
+        let entries = Index::new(entries.start)..Index::new(entries.end);
+        self.store.intact_entries(self.group, entries).try_for_each(|entry| visit(&entry?))
     }
 
     fn remains(&self) -> Remains<'_> {

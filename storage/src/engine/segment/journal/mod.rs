@@ -373,6 +373,9 @@ impl Journal {
     /// Marks the records of a segment's present or removed file as obsolete. Call it before another
     /// file takes the segment's name.
     pub(super) fn release(&self, segment: SegmentId) -> io::Result<()> {
+        if planted!(CompactionUndone) {
+            return Ok(());
+        }
         let claim = self.contents.lock().segments.get(&segment).cloned();
         let Some(Claim { seed, unsynced }) = claim else { return Ok(()) };
         // A crash may leave the present file in place.

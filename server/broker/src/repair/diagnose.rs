@@ -1,0 +1,120 @@
+//! Answers what is wrong with a log, from the findings of all its replicas.
+
+use super::Repairs;
+use super::advice::{Context, list};
+use super::plan::Awaited;
+use super::standing::standing;
+use crate::cluster::Diagnoses;
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
+use protocol::api::{Advice, Diagnosis, ReplicaDiagnosis, Standing};
+use raft::{Finding, Group, GroupId, NodeId};
+use serde::{Deserialize, Serialize};
+use server_core::error::Error;
+use server_core::fan_out::join_all;
+use server_core::metadata::METADATA_GROUP;
+use server_core::tasks::boxed;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The time that a broker has to respond.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Requests the diagnosis of a broker's replica, and the leader that it knows to be alive.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Diagnose(GroupId);
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Diagnosed(pub(super) ReplicaDiagnosis, Option<NodeId>);
+
+declare_call!(Diagnose => Diagnosed, 198, Safe);
+
+plain_messages!(Diagnose, Diagnosed);
+
+impl Repairs {
+    /// Diagnoses a log. Queries the brokers of its replicas.
+    #[boxed]
+    pub async fn diagnose(&self, log: &str) -> Result<Diagnosis, Error> {
+        let Target { group, candidates, .. } = self.target_named(log)?;
+        let replies = join_all(candidates.iter().map(|node| self.diagnose_on(*node, group))).await;
+        let silent = candidates.iter().zip(&replies).filter(|(_, reply)| reply.is_none());
+        let silent: Vec<NodeId> = silent.map(|(node, _)| *node).collect();
+        let leader = replies.iter().flatten().find_map(|Diagnosed(_, leader)| *leader);
+        // A leader needs no operator to replace a minority.
+        let is_stuck = leader.is_none() && 2 * silent.len() >= candidates.len();
+        let consent = self.advise(group, |it| it.without(&silent)).filter(|_| is_stuck);
+        let diagnose = |(node, reply): (&NodeId, Option<Diagnosed>)| {
+            let waits_for = format!("node {}", list(&silent, " or "));
+            let advice = Advice::new("it does not respond".to_owned(), waits_for, consent.clone());
+            reply
+                .map_or(ReplicaDiagnosis::new(node.0, Standing::default(), Some(advice)), |it| it.0)
+        };
+        let replicas = candidates.iter().zip(replies).map(diagnose).collect();
+        Ok(Diagnosis::new(log.to_owned(), leader.map(|node| node.0), replicas))
+    }
+
+    pub(super) async fn diagnose_on(&self, node: NodeId, group: GroupId) -> Option<Diagnosed> {
+        let deadline = Instant::now() + QUERY_TIMEOUT;
+        self.call_node(node, METADATA_GROUP, Diagnose(group), deadline).await.ok()?.ok()
+    }
+
+    /// Calls `explain` with the context of a local replica.
+    pub(super) fn advise<T>(&self, group: GroupId, explain: impl FnOnce(&Context<'_>) -> T) -> T {
+        let image = self.router.image();
+        let mut down = self.peers(&image, group);
+        down.retain(|node| !self.cluster.is_alive(*node));
+        explain(&Context {
+            name: &image.name_of(group),
+            cluster: &image.cluster().to_string(),
+            leader: self.router.node().group(group).and_then(|it| it.live_leader()),
+            down: &down,
+            uploaded_end: self.uploaded_end(group),
+        })
+    }
+}
+
+impl Diagnoses for Repairs {
+    fn of_damage(&self, group: GroupId) -> Option<Advice> {
+        let (damage, awaited) = self.healing.wait_of(group)?;
+        let mut advice = self.advise(group, |it| it.on_damage(&damage, &awaited));
+        // A lost pack has records, although its entry takes no offsets.
+        let may_be_pack = damage.holes.first().is_some_and(|hole| hole.offsets.is_empty());
+        if let Some((part, reason)) = self.router.find_loss(group, None)
+            && may_be_pack
+            && awaited == Awaited::Consent
+        {
+            (advice.reason, advice.loses) = (reason, Some(part.subject()));
+        }
+        Some(advice)
+    }
+
+    fn of_loss(&self, group: &Group) -> Option<Advice> {
+        let finding = group.loss()?;
+        Some(self.advise(group.id(), |it| it.on_finding(&finding)))
+    }
+}
+
+/// Returns the most severe finding of an open replica.
+pub(super) fn finding_of(group: &Group) -> Option<Finding> {
+    let damage = group.log().corruption().map(|_| Finding::Damaged(group.log().known_damage()));
+    let is_outvoted = || group.differences().is_distrusted(group.member());
+    damage.or_else(|| group.loss()).or_else(|| is_outvoted().then_some(Finding::Outvoted))
+}
+
+impl Serve<Diagnose> for Repairs {
+    async fn serve(&self, _: &Target, call: Diagnose, _: Instant) -> Result<Diagnosed, NotServed> {
+        let (Diagnose(id), node) = (call, self.router.node());
+        let running = node.running(id);
+        let finding = running.as_ref().and_then(finding_of);
+        let stopped = || {
+            let reason = node.failure(id).unwrap_or_else(|| "it is not open yet".to_owned());
+            Advice::new(reason, "the opening or the replacement of the replica".to_owned(), None)
+        };
+        let advice = self.of_damage(id).or_else(|| match &finding {
+            Some(finding) => Some(self.advise(id, |it| it.on_finding(finding))),
+            None => running.is_none().then(stopped),
+        });
+        let standing = standing(finding.as_ref(), running.is_some());
+        let leader = running.and_then(|group| group.live_leader());
+        Ok(Diagnosed(ReplicaDiagnosis::new(node.id().0, standing, advice), leader))
+    }
+}
