@@ -452,6 +452,11 @@ fn the_journal_keeps_writes_whose_writeback_failed_after_the_barrier() {
     let segments = write_segments(&engine, 6, 1);
     engine.barrier(&segments).unwrap();
     disk.fail_writeback();
+    // The journal has lost its unsynced confirmation too, which its next sync reports.
+    let reporter = id(8, 0);
+    engine.create(reporter, Offset::ZERO).unwrap();
+    engine.write(reporter, &[frame(0, 1, 50)]).unwrap();
+    engine.barrier(&[reporter]).unwrap_err();
     // These barriers fill the journal, which is reused only after its segments were synced.
     let other = id(9, 0);
     engine.create(other, Offset::ZERO).unwrap();

@@ -295,6 +295,20 @@ fn damage_to_the_journal_after_a_power_cut_is_repaired_or_refused() {
 }
 
 #[test]
+fn the_last_write_is_not_taken_for_torn_if_both_its_copies_are_damaged() {
+    let mut files = used_store(EngineKind::Segment, false);
+    let last_used = |bytes: &[u8]| bytes.iter().rposition(|byte| *byte != 0).unwrap();
+    let segment = files.bytes(format!("segments/{GROUP}/{:020}.log", 0));
+    let end = last_used(segment);
+    let original = segment[end - 8..end].to_vec();
+    segment[end - 8..end].iter_mut().for_each(|byte| *byte ^= 0xff);
+    let journal = files.bytes("journal");
+    let start = journal.windows(8).rposition(|it| it == original).unwrap();
+    journal[start..start + 8].iter_mut().for_each(|byte| *byte ^= 0xff);
+    assert!(open_or_accept(&files.write(), EngineKind::Segment).is_none());
+}
+
+#[test]
 fn a_damaged_journal_record_is_harmless_if_the_segment_has_its_data() {
     let mut files = used_store(EngineKind::Segment, false);
     files.bytes("journal")[5 * 4096 + 200..][..2000].fill(0);

@@ -7,11 +7,12 @@
 //! | durable, and matches its checksum with the bytes that the segments have | damage, harmless |
 //! | durable otherwise | damage that may have lost writes |
 //!
-//! A record is known to have been durable from a later record or from the mark.
+//! A record is known to have been durable from a later record, a confirmation or the mark.
 
 use super::super::frame::{ChecksumSeed, FRAME_HEADER_BYTES, FrameHeader, to_u64, to_usize};
 use super::record::{
-    JournalEntryKind, JournalHeader, Mark, PAGE_BYTES, RECORDS_POSITION, Record, RecordPrefix,
+    CONFIRMATION, JournalEntryKind, JournalHeader, Mark, PAGE_BYTES, RECORDS_POSITION, Record,
+    RecordPrefix,
 };
 use crate::bit_flip;
 use crate::engine::SegmentId;
@@ -85,7 +86,8 @@ impl Lap {
         if len < mark.file_bytes.max(PAGE_BYTES) {
             let next = journal.get(to_usize(end)..).and_then(RecordPrefix::read);
             // If the bytes after the last record are not of this lap, the lap ended before the cut.
-            let has_all = next.is_some_and(|next| next.lap != header.lap);
+            let has_all = next.is_some_and(|next| next.lap != header.lap)
+                || lap.records.last().is_some_and(|last| last.number == CONFIRMATION);
             let verdict = if has_all { &mut lap.repaired } else { &mut lap.loss };
             *verdict = Some(format!("it is truncated at byte {len}"));
         }

@@ -42,7 +42,7 @@ use crate::{Fault, fault, planted};
 use lap::Lap;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use record::{
-    JournalEntryKind, JournalHeader, JournalRecordBuilder, JournalSegmentEntry, Mark,
+    CONFIRMATION, JournalEntryKind, JournalHeader, JournalRecordBuilder, JournalSegmentEntry, Mark,
     RECORDS_POSITION, corrupt_journal, record_bytes,
 };
 use std::collections::BTreeMap;
@@ -513,6 +513,12 @@ impl State {
         }
         file.sync_data()?;
         self.durable_end = number + 1;
+        // The next record overwrites this page, so it adds nothing to any sync. The record is
+        // durable whether or not this write succeeds.
+        let confirmation = JournalRecordBuilder::new(self.lap, CONFIRMATION, self.durable_end, &[]);
+        drop(
+            file.write_all_at(self.position, &mut [IoSlice::new(&confirmation.finish(self.salt))]),
+        );
         Ok(())
     }
 }

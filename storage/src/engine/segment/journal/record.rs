@@ -11,16 +11,20 @@
 //! Integers are little-endian. A lap is one pass through the journal from its beginning. Its header
 //! is written to one page and then to the other, so one stays valid if the other is torn or
 //! damaged. `durable_end` is the number of the last earlier record that was durable, plus one. A
-//! record whose sync failed may be missing.
+//! record whose sync failed may be missing. A *confirmation* is a record without entries that
+//! follows the last one, until the next takes its place. It is not synced, so it always survives a
+//! crash of the process, and a power cut only once the kernel has written it back.
 
 use super::super::frame::{ChecksumSeed, to_u64, to_usize};
 use crate::engine::SegmentId;
 use crate::{GroupId, Index, numbers, planted};
 use std::io;
 
-/// The unit of journal writes. Records never share a page, so a write never overwrites a durable
-/// record of the same lap.
+/// The unit of journal writes. Records never share a page, so a write never overwrites durable
+/// entries of the same lap.
 pub(super) const PAGE_BYTES: u64 = 4096;
+/// The number of a confirmation, which no `durable_end` names.
+pub(super) const CONFIRMATION: u64 = u64::MAX;
 /// The file position of the first record.
 pub(super) const RECORDS_POSITION: u64 = 2 * PAGE_BYTES;
 
