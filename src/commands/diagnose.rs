@@ -36,7 +36,7 @@ fn render(diagnosis: &Diagnosis) -> String {
     }];
     for ReplicaDiagnosis { broker, standing, finding, .. } in replicas {
         let reason = finding.as_ref().map_or("no finding", |it| &it.reason);
-        lines.push(format!("  broker {broker}{}: {reason}", restriction(*standing)));
+        lines.push(format!("  broker {broker}{}: {reason}", standing.map_or("", restriction)));
     }
     match next {
         Some(Advice { waits_for, command, loses, .. }) => {
@@ -53,7 +53,7 @@ fn render(diagnosis: &Diagnosis) -> String {
 
 fn restriction(standing: Standing) -> &'static str {
     match (standing.votes, standing.leads, standing.serves) {
-        (false, _, false) => " (stopped)",
+        (false, _, false) => " (its replica is stopped)",
         (false, ..) => " (withholds its vote)",
         (true, false, _) => " (leads only if no other can)",
         (true, true, _) => "",

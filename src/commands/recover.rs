@@ -152,8 +152,8 @@ pub(crate) async fn run(
             }
             let report = send(client, &request, Some(&args.cluster.to_string())).await?;
             output.result(&report, |report| format_plan(report, true))?;
-            if !report.findings.blocked.is_empty() || !report.findings.lost_coordinators.is_empty()
-            {
+            // `nothing_left` includes the coordinators that are lost.
+            if !report.findings.blocked.is_empty() || !report.findings.nothing_left.is_empty() {
                 return Ok(Exit::Unhealthy);
             }
         }

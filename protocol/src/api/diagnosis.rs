@@ -26,14 +26,14 @@ pub struct Diagnosis {
 pub struct ReplicaDiagnosis {
     /// The broker of the replica.
     pub broker: u64,
-    /// Its permissions.
-    pub standing: Standing,
+    /// Its permissions, or null if its broker has not reported them.
+    pub standing: Option<Standing>,
     /// Its most severe finding, or null if it has none.
     pub finding: Option<Advice>,
 }
 
 /// The permissions that a replica has without any condition.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct Standing {
@@ -73,7 +73,7 @@ impl Diagnosis {
 
 impl ReplicaDiagnosis {
     /// Creates the diagnosis of a replica.
-    pub fn new(broker: u64, standing: Standing, finding: Option<Advice>) -> Self {
+    pub fn new(broker: u64, standing: Option<Standing>, finding: Option<Advice>) -> Self {
         Self { broker, standing, finding }
     }
 }

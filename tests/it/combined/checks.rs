@@ -28,6 +28,7 @@ impl World {
             self.check_queue().await;
         }
         self.compare_replicas().await;
+        self.diagnose_partitions().await;
         self.check_events().await;
     }
 
@@ -57,6 +58,18 @@ impl World {
             if output.code == 0 { Ok(()) } else { Err(format!("{output:?}")) }
         })
         .await;
+    }
+
+    /// Checks that no step has left a replica with a finding.
+    async fn diagnose_partitions(&self) {
+        for (topic, partition) in self.model.logs.keys() {
+            let path = format!("/v1/cluster/diagnosis?log={topic}-{partition}");
+            agree(&path, async || {
+                let diagnosis = self.source.get(&path).await;
+                if diagnosis["healthy"] == true { Ok(()) } else { Err(diagnosis.to_string()) }
+            })
+            .await;
+        }
     }
 
     /// Compares the committed records of every replica with the model.

@@ -226,7 +226,7 @@ async fn a_move_keeps_the_intact_replicas_until_the_remaining_one_is_healed() {
     ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", "2"]).await;
     wait_for_log(&cluster, 1, "t-0: offsets 19 to 20 are damaged, and node ").await;
     let health = cluster.get(0, "/v1/cluster/health").await.unwrap();
-    assert!(health["broken"][0].as_str().unwrap().ends_with("may have them"), "{health}");
+    assert!(health["broken"][0].as_str().unwrap().ends_with("but healing is off"), "{health}");
 
     ottla_json(&cluster, 0, &["config", "set", "repair-after-ms", "900000"]).await;
     assert_complete_alone(&cluster, 1).await;

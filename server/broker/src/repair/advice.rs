@@ -14,7 +14,11 @@ const LEADER: &str = "the leader, which sends the entries again";
 pub(super) struct Context<'a> {
     pub(super) name: &'a str,
     pub(super) cluster: &'a str,
+    /// The broker that has the finding.
+    pub(super) node: u64,
     pub(super) leader: Option<NodeId>,
+    /// Whether `repair-after-ms` keeps replicas from copying entries.
+    pub(super) is_healing_off: bool,
     /// The other replicas whose brokers do not respond.
     pub(super) down: &'a [NodeId],
     /// The offset below which the replica can read its records from the tier.
@@ -33,6 +37,11 @@ impl Context<'_> {
     pub(super) fn on_damage(&self, damage: &Damage, awaited: &Awaited) -> Advice {
         let forced = || self.accept(damage, true);
         let (cause, waits_for, consent): (String, String, _) = match awaited {
+            Awaited::Replicas(nodes) if self.is_healing_off => (
+                format!("and node {} may have them, but healing is off", list(nodes, " or ")),
+                OPERATOR.into(),
+                Some(("ottla config set repair-after-ms 900000".into(), "nothing".into())),
+            ),
             Awaited::Replicas(nodes) => {
                 let holders = format!("node {}", list(nodes, " or "));
                 let running = nodes.iter().find(|it| !self.down.contains(it));
@@ -99,10 +108,10 @@ impl Context<'_> {
             Finding::Damaged(_) => (String::new(), "the next attempt to heal it".into(), None),
             Finding::Doubtful { silent, .. } if !silent.is_empty() => {
                 let holders = format!("node {}", list(silent, " or "));
-                let hint = format!(
-                    ", and {holders} may have them; start it, or see `ottla cluster diagnose`"
-                );
-                (hint, holders, self.without(silent))
+                // An offline command cannot see that this replica counts towards no quorum.
+                let abstains = format!(" --damaged {}", self.node);
+                let consent = self.without(silent, if self.is_metadata() { &abstains } else { "" });
+                (format!(", and {holders} may have them"), holders, consent)
             }
             Finding::Doubtful { .. } | Finding::Short { is_replaced: false, .. } => {
                 (String::new(), LEADER.into(), None)
@@ -126,16 +135,36 @@ impl Context<'_> {
             }
             Finding::Incomplete(_) => (String::new(), OPERATOR.into(), repair("nothing")),
             Finding::Outvoted => {
-                (String::new(), OPERATOR.into(), repair("the version of the outvoted replicas"))
+                let hint = "; the majority can be wrong, so first see the offsets and counts that \
+                            `ottla cluster compare` prints";
+                (hint.into(), OPERATOR.into(), repair("whatever only the outvoted replicas have"))
             }
         };
         Advice::new(format!("{finding}{hint}"), waits_for, consent)
     }
 
-    /// Returns the command that continues without these brokers.
-    pub(super) fn without(&self, lost: &[NodeId]) -> Consent {
-        let loses = format!("whatever only broker {} has, which is removed", list(lost, " and "));
-        self.recover(&format!("--lost {}", list(lost, ",")), loses)
+    /// Returns the command that continues without these brokers, with further `flags`.
+    pub(super) fn without(&self, lost: &[NodeId], flags: &str) -> Consent {
+        let lost = list(lost, ",");
+        let loses = format!(
+            "all data of any log that no broker but {lost} has; `ottla recover plan --lost {lost}` \
+             lists the logs"
+        );
+        let loses = if self.is_metadata() {
+            format!("all changes that no broker but {lost} has")
+        } else {
+            loses
+        };
+        self.recover(&format!("--lost {lost}{flags}"), loses)
+    }
+
+    /// Returns the command that continues without these brokers, which have all replicas.
+    pub(super) fn without_any(&self, lost: &[NodeId]) -> Consent {
+        let Some(topic) = self.group().partition().map(|at| at.topic.clone()) else {
+            return self.without(lost, " --recreate-coordinators");
+        };
+        let loses = "the whole topic, so first save its other partitions".to_owned();
+        Some((format!("ottla topic delete {topic}"), loses))
     }
 
     fn continue_from(&self, source: NodeId) -> Consent {

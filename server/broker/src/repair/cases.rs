@@ -128,7 +128,14 @@ fn healing() {
         let name = if own.has("coordinator") { "coordinator 0" } else { "t-0" };
         let (down, uploaded_end) =
             (nodes("silent").collect::<Vec<_>>(), own.number("uploaded").unwrap_or(0));
-        let context = Context { name, cluster: "ID", leader: None, down: &down, uploaded_end };
+        let context = Context {
+            name,
+            cluster: "ID",
+            down: &down,
+            uploaded_end,
+            is_healing_off: own.has("healing-off"),
+            ..Context::default()
+        };
         let advice = context.on_damage(&facts.damage, awaited);
         let consent =
             advice.command.zip(advice.loses).map(|(run, loses)| format!("\n`{run}` loses {loses}"));

@@ -4,10 +4,10 @@ use super::Repairs;
 use super::advice::{Context, list};
 use super::plan::Awaited;
 use super::standing::standing;
-use crate::cluster::Diagnoses;
+use crate::cluster::{Diagnoses, METADATA_LOG};
 use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
-use protocol::api::{Advice, Diagnosis, ReplicaDiagnosis, Standing};
-use raft::{Finding, Group, GroupId, NodeId};
+use protocol::api::{Advice, Diagnosis, ReplicaDiagnosis};
+use raft::{CallError, Finding, Group, GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use server_core::error::Error;
 use server_core::fan_out::join_all;
@@ -26,6 +26,8 @@ pub(crate) struct Diagnose(GroupId);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Diagnosed(pub(super) ReplicaDiagnosis, Option<NodeId>);
 
+type Reply = Result<Result<Diagnosed, NotServed>, CallError>;
+
 declare_call!(Diagnose => Diagnosed, 198, Safe);
 
 plain_messages!(Diagnose, Diagnosed);
@@ -36,25 +38,57 @@ impl Repairs {
     pub async fn diagnose(&self, log: &str) -> Result<Diagnosis, Error> {
         let Target { group, candidates, .. } = self.target_named(log)?;
         let replies = join_all(candidates.iter().map(|node| self.diagnose_on(*node, group))).await;
-        let silent = candidates.iter().zip(&replies).filter(|(_, reply)| reply.is_none());
-        let silent: Vec<NodeId> = silent.map(|(node, _)| *node).collect();
-        let leader = replies.iter().flatten().find_map(|Diagnosed(_, leader)| *leader);
-        // A leader needs no operator to replace a minority.
-        let is_stuck = leader.is_none() && 2 * silent.len() >= candidates.len();
-        let consent = self.advise(group, |it| it.without(&silent)).filter(|_| is_stuck);
-        let diagnose = |(node, reply): (&NodeId, Option<Diagnosed>)| {
-            let waits_for = format!("node {}", list(&silent, " or "));
-            let advice = Advice::new("it does not respond".to_owned(), waits_for, consent.clone());
-            reply
-                .map_or(ReplicaDiagnosis::new(node.0, Standing::default(), Some(advice)), |it| it.0)
+        let silent = candidates.iter().zip(&replies).filter(|(_, reply)| reply.is_err());
+        let mut silent: Vec<NodeId> = silent.map(|(node, _)| *node).collect();
+        silent.sort_unstable();
+        let leader = replies.iter().flatten().flatten().find_map(|Diagnosed(_, leader)| *leader);
+        // A leader needs no operator to replace a minority. Only some brokers vote on the metadata.
+        let voters =
+            if group == METADATA_GROUP { candidates.len().min(3) } else { candidates.len() };
+        let is_stuck = leader.is_none() && 2 * silent.len() >= voters;
+        let consent = self.advise(group, |it| match is_stuck {
+            true if silent.len() == candidates.len() => it.without_any(&silent),
+            true => it.without(&silent, ""),
+            false => None,
+        });
+        let image = self.router.image();
+        silent.retain(|node| image.removed().all(|it| it != *node));
+        let diagnose = |(node, reply): (&NodeId, Reply)| {
+            let advice = match reply {
+                Ok(Ok(Diagnosed(replica, _))) => return replica,
+                Ok(Err(_)) => {
+                    let reason = "its broker is starting, or runs a version without diagnoses";
+                    Advice::new(
+                        reason.to_owned(),
+                        format!("the start or upgrade of node {node}"),
+                        None,
+                    )
+                }
+                Err(_) if !silent.contains(node) => {
+                    let waits_for = if is_stuck { Advice::OPERATOR } else { "its replacement" };
+                    let reason = "its broker was removed from the cluster".to_owned();
+                    Advice::new(reason, waits_for.to_owned(), consent.clone())
+                }
+                Err(_) => {
+                    let waits_for = format!("node {}", list(&silent, " or "));
+                    Advice::new("it does not respond".to_owned(), waits_for, consent.clone())
+                }
+            };
+            ReplicaDiagnosis::new(node.0, None, Some(advice))
         };
         let replicas = candidates.iter().zip(replies).map(diagnose).collect();
-        Ok(Diagnosis::new(log.to_owned(), leader.map(|node| node.0), replicas))
+        let mut diagnosis = Diagnosis::new(log.to_owned(), leader.map(|node| node.0), replicas);
+        // A recovery of partitions needs a controller.
+        if leader.is_none() && group != METADATA_GROUP && self.cluster.controller().is_none() {
+            let metadata = self.diagnose(METADATA_LOG).await?;
+            diagnosis.next = metadata.next.filter(|it| it.command.is_some()).or(diagnosis.next);
+        }
+        Ok(diagnosis)
     }
 
-    pub(super) async fn diagnose_on(&self, node: NodeId, group: GroupId) -> Option<Diagnosed> {
+    pub(super) async fn diagnose_on(&self, node: NodeId, group: GroupId) -> Reply {
         let deadline = Instant::now() + QUERY_TIMEOUT;
-        self.call_node(node, METADATA_GROUP, Diagnose(group), deadline).await.ok()?.ok()
+        self.call_node(node, METADATA_GROUP, Diagnose(group), deadline).await
     }
 
     /// Calls `explain` with the context of a local replica.
@@ -65,6 +99,8 @@ impl Repairs {
         explain(&Context {
             name: &image.name_of(group),
             cluster: &image.cluster().to_string(),
+            node: self.router.id().0,
+            is_healing_off: group != METADATA_GROUP && self.cluster.config().repair_after.is_zero(),
             leader: self.router.node().group(group).and_then(|it| it.live_leader()),
             down: &down,
             uploaded_end: self.uploaded_end(group),
@@ -115,6 +151,6 @@ impl Serve<Diagnose> for Repairs {
         });
         let standing = standing(finding.as_ref(), running.is_some());
         let leader = running.and_then(|group| group.live_leader());
-        Ok(Diagnosed(ReplicaDiagnosis::new(node.id().0, standing, advice), leader))
+        Ok(Diagnosed(ReplicaDiagnosis::new(node.id().0, Some(standing), advice), leader))
     }
 }

@@ -1,5 +1,6 @@
 //! `ottla recover` after damage, and the guards against a second history.
 
+mod advice;
 mod groups;
 mod histories;
 mod metadata;

@@ -136,7 +136,10 @@ impl Repairs {
         if let Some(receipt) = receipt.filter(|_| is_intact || self.is_running(group))
             && let Err(error) = self.settle(receipt, deadline).await
         {
-            loss.notes.push(format!("the partition has not continued yet: {error}"));
+            // The error still names the loss, which would read as advice to repeat the discard.
+            tracing::debug!(%error, "the discard in {name} is not settled");
+            let hint = format!("see `ottla cluster diagnose {name}`");
+            loss.notes.push(format!("the partition has not continued yet; {hint}"));
         }
         Ok(Discard::Done(loss))
     }

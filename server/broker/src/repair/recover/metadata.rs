@@ -232,7 +232,8 @@ fn check_no_quorum(voters: &[NodeId], remains: impl Fn(&NodeId) -> bool) -> io::
         return Ok(());
     }
     refuse(format!(
-        "brokers {} still form a quorum: start them, and nothing is lost; --lost lists those that are gone",
+        "brokers {} still form a quorum: start them, and nothing is lost; --lost lists those that \
+         are gone, and --damaged those that withhold their votes",
         survivors.join(",")
     ))
 }

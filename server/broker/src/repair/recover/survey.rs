@@ -165,7 +165,7 @@ impl Repairs {
                     scope.image.placement(group).is_some_and(|it| it.joining.contains(&node));
                 let abstains = !case.has_leader
                     && status.loss(node, group).is_some()
-                    && self.diagnose_on(node, group).await.is_some_and(|it| !it.0.standing.votes);
+                    && matches!(self.diagnose_on(node, group).await, Ok(Ok(it)) if it.0.standing.is_some_and(|it| !it.votes));
                 case.replicas.push(Replica {
                     node,
                     is_joining,
