@@ -12,6 +12,7 @@
 //!     ├── liveness ── heartbeats, quiescence of idle groups, failover
 //!     ├── fitness ── nodes that must not lead, or whose disks have stalled
 //!     ├── offline ── access to a group's log while the group is closed
+//!     ├── doubt ── withholds the vote of a log whose end may be lost
 //!     ├── peer_log ── reads the log of another replica, for a repair
 //!     ├── adapter ── openraft's traits over `storage::Log`
 //!     └── transport ── framed TCP, one connection per class and pair of nodes
@@ -19,6 +20,7 @@
 
 mod adapter;
 mod counters;
+mod doubt;
 mod fitness;
 mod followers;
 #[cfg(fuzzing)]

@@ -62,8 +62,8 @@ impl RpcKind {
     /// The `kind` byte of an incomplete follower's report: see [`crate::adapter::gap`]. Nodes
     /// before version 0.6 reject it as unknown.
     pub(crate) const GAP_REPORT: u8 = 9;
-    /// The `kind` byte of a damaged replica's request: see [`crate::peer_log`]. Nodes before version
-    /// 0.6 reject it as unknown.
+    /// The `kind` byte of a damaged replica's request: see [`crate::peer_log`]. Nodes before
+    /// version 0.6 reject it as unknown.
     pub(crate) const HEAL: u8 = 11;
 
     pub(crate) fn byte(self) -> u8 {

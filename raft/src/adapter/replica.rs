@@ -62,7 +62,7 @@ pub(crate) struct Replica {
     /// The position below which this replica accepts no log in an election, including its own,
     /// because it has lost entries that it may have acknowledged.
     floor: Option<Position>,
-    /// A further floor, while a [doubt](crate::group::doubt) about the end of the log lasts, and the
+    /// A further floor, while a [doubt](crate::doubt) about the end of the log lasts, and the
     /// voters that have not reported.
     doubt: Mutex<(Option<Position>, Vec<NodeId>)>,
 }

@@ -33,7 +33,6 @@ pub(crate) mod budget;
 pub(crate) mod capture;
 mod comparison;
 pub(crate) mod divergence;
-pub(crate) mod doubt;
 mod ending;
 pub(crate) mod finding;
 mod guard;

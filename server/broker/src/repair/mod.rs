@@ -23,8 +23,6 @@
 //! | A replica stays due until it has been compared | `compare::schedule` |
 
 mod advice;
-#[cfg(test)]
-mod cases;
 pub(crate) mod compare;
 pub(crate) mod diagnose;
 pub(crate) mod discard;
@@ -33,6 +31,8 @@ mod plan;
 mod rebuild;
 pub(crate) mod recover;
 mod standing;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use heal::open_metadata;
 

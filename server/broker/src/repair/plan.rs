@@ -218,17 +218,25 @@ pub(super) fn is_due_for_rebuild(is_unhealable: bool, waited: Duration, delay: D
     !delay.is_zero() && (waited >= delay || (is_unhealable && waited >= UNHEALABLE_DELAY_MAX))
 }
 
+/// A step that gives up something that a source may have.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Violation {
+    LossReportedDuringSearch,
+    /// No leader has shown that it has the intact entries which a cut deletes.
+    CutOfIntactEntries,
+}
+
 /// Checks that a step gives up nothing that a source may have.
-pub(super) fn check_invariants(facts: &Facts, step: &Step) -> Result<(), &'static str> {
+pub(super) fn check_invariants(facts: &Facts, step: &Step) -> Result<(), Violation> {
     let is_searched = facts.reports.iter().all(|(_, report)| report.is_some())
         && facts.holders.as_ref().is_some_and(BTreeSet::is_empty)
         && (facts.tier, facts.controller) == (Answer::NoSource, Answer::NoSource);
     let end = facts.damage.at_end(&facts.own).map(|end| end.entries.start);
     let is_damaged_from = |from| [end, facts.damage.tail.map(|it| it.from)].contains(&Some(from));
     if *step == Step::Wait(Awaited::Consent) && !is_searched {
-        return Err("a loss is reported during the search");
+        return Err(Violation::LossReportedDuringSearch);
     }
     let Step::Cut { from, kept, .. } = step else { return Ok(()) };
     let is_safe = is_damaged_from(*from) || (kept.is_some() && facts.cut == Cut::Anywhere);
-    is_safe.then_some(()).ok_or("a cut deletes intact entries that no leader has shown")
+    is_safe.then_some(()).ok_or(Violation::CutOfIntactEntries)
 }

@@ -9,14 +9,14 @@
 //!   metadata, metadata_log ── the metadata itself, on a stopped node
 //! ```
 
-#[cfg(test)]
-mod cases;
 mod choice;
 mod inspect;
 mod metadata;
 mod metadata_log;
 mod plan;
 mod survey;
+#[cfg(test)]
+mod tests;
 mod wording;
 
 pub(crate) use inspect::InspectReplicas;

@@ -7,9 +7,9 @@
 //! Invariant: only the reports of all other voters lower that floor, and no timer does. Voters
 //! that lack the entries and form a majority need no vote of this replica.
 
-use super::finding::UNKNOWN_END;
-use super::handle::Group;
 use crate::adapter::log_store::blocking;
+use crate::group::finding::UNKNOWN_END;
+use crate::group::handle::Group;
 use crate::{NodeId, PeerLog};
 use futures::future::join_all;
 use std::io;

@@ -3,7 +3,7 @@
 use super::choice::{Case, Choice, Inspection, Replica};
 use super::wording::{describe_dropped, describe_obstacle, describe_warning};
 use crate::cluster::ReplicaEnd;
-use crate::repair::cases::{Line, check};
+use crate::repair::tests::{Line, check};
 use raft::{GroupId, NodeId};
 
 fn replica((node, line): (u64, &Line<'_>)) -> Replica {
