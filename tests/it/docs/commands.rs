@@ -264,10 +264,12 @@ async fn the_scaling_and_recovery_examples_work() {
     let run = |commands: &[String]| {
         run_script(commands, plan, &replacements, &[("OTTLA_SERVER", &server)])
     };
-    let mut moves = script(&["docs/operate/scaling.md", "docs/operate/recovery.md"]);
+    let mut moves = script(&["docs/operate/scaling.md", "docs/operate/repair.md"]);
     let mut extract = |pattern| moves.extract_if(.., |it| it.contains(pattern)).collect::<Vec<_>>();
     let metadata = extract("recover metadata");
     let partitions = extract("recover");
+    // This one needs lost records, and has a test of its own.
+    extract("topic discard");
 
     assert!(run(&moves).contains("the preferred leader of orders-0"));
     for node in [3, 4, 0] {
@@ -365,10 +367,10 @@ fn the_benchmark_examples_work() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_discard_example_accepts_a_loss() {
     let site = crate::logs::loss::with_lost_batch().await;
-    for command in commands(&read("docs/operate/data-loss.md")) {
-        let line = command.replace("ottla ", "").replace("orders", "t").replace("300", "2");
-        assert_eq!(site.run_ok(&line).await.result["last_offset"], 3);
-    }
+    let commands = commands(&read("docs/operate/repair.md"));
+    let command = commands.iter().find(|it| it.contains("topic discard")).unwrap();
+    let line = command.replace("ottla ", "").replace("orders", "t").replace("300", "2");
+    assert_eq!(site.run_ok(&line).await.result["last_offset"], 3);
 }
 
 #[test]
