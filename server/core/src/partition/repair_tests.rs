@@ -42,6 +42,10 @@ enum Step {
     Repack,
 }
 
+fn to_u64(count: usize) -> u64 {
+    count.try_into().unwrap()
+}
+
 fn step() -> impl Strategy<Value = Step> {
     let producer = || prop_oneof![3 => Just(1), 1 => Just(2)];
     let decision = prop_oneof![2 => Just(Decision::Abort), 1 => Just(Decision::Commit)];
@@ -61,7 +65,7 @@ fn entries_of(steps: &[Step]) -> Vec<(EntryKind, Bytes)> {
     let mut sequences = BTreeMap::new();
     let ends = [1, 2].map(|id| Step::End(id, Decision::Commit));
     for step in steps.iter().copied().chain(ends) {
-        let (index, offset) = (entries.len() as u64, batches.len() as u64);
+        let (index, offset) = (to_u64(entries.len()), to_u64(batches.len()));
         let mut batch_of = |id| {
             let sequence = sequences.entry(id).and_modify(|it| *it += 1).or_insert(0);
             RecordBatch::build(&[Record::default()], Compression::None)
@@ -141,7 +145,7 @@ fn replay(store: &Store, group: u64, log: &[StoredEntry]) -> Replayed {
             }
             EntryKind::Data => machine.data(header.position, header.base_offset, payload),
             EntryKind::Trim => {
-                log_start = log_start.max(payload[..].try_into().map_or(0, u64::from_be_bytes))
+                log_start = log_start.max(payload[..].try_into().map_or(0, u64::from_be_bytes));
             }
             EntryKind::Blank | EntryKind::Membership => {}
         }
@@ -181,7 +185,7 @@ impl Replayed {
 fn destroy(dir: &Path, engine: EngineKind, log: &[StoredEntry], lost: &Range<usize>) {
     if engine == EngineKind::Sled {
         let tree = sled::open(dir.join("entries")).unwrap().open_tree("entries").unwrap();
-        let key = |index: usize| [GROUP.get(), index as u64].map(u64::to_be_bytes).concat();
+        let key = |index: usize| [GROUP.get(), to_u64(index)].map(u64::to_be_bytes).concat();
         for row in tree.range(key(lost.start)..key(lost.end)) {
             tree.remove(row.unwrap().0).unwrap();
         }
