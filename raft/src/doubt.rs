@@ -17,7 +17,7 @@ use std::time::Duration;
 use storage::{Index, Log, Note, Position, codec};
 use tokio::time::{sleep, timeout};
 
-/// The first and the longest pause before the other voters are asked.
+/// The first and the longest pause between queries of the other voters.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The time that a voter has to respond in one round.

@@ -38,7 +38,7 @@ pub(crate) enum ClusterCommand {
     /// its own. Exits with code 7 if anything would stop or a repair would lack disk space, and
     /// with code 1 if the space is unknown.
     WhatIf(WhatIfArgs),
-    /// Explain what is wrong with a log, and how to continue; if anything is, exit with code 7
+    /// Diagnose a log and name the remedy; exit with code 7 unless it is healthy
     ///
     /// Names the finding, the event that Ottla waits for, and the command that would continue
     /// without it, with the data that this would give up. Changes nothing.

@@ -1,4 +1,4 @@
-//! `ottla cluster diagnose`: explains what is wrong with one log.
+//! `ottla cluster diagnose`: reports the findings and the remedy for one log.
 
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;

@@ -89,7 +89,7 @@ impl Advice {
     /// The value of `waits_for` once no other event can help.
     pub const OPERATOR: &str = "an operator";
 
-    /// Creates advice. `consent` has a command and what it would lose.
+    /// Creates advice. `consent` has a command and the loss that it accepts.
     pub fn new(reason: String, waits_for: String, consent: Option<(String, String)>) -> Self {
         let (command, loses) = consent.unzip();
         Self { reason, waits_for, command, loses }

@@ -1,4 +1,4 @@
-//! Puts a finding into words: what Ottla waits for, and the command that would continue instead.
+//! Describes a finding: its reason, the awaited event, and the command that overrides the wait.
 //! Health, moves, the node's log and `ottla cluster diagnose` all show the same reason.
 
 use super::plan::Awaited;
@@ -25,7 +25,7 @@ pub(super) struct Context<'a> {
     pub(super) uploaded_end: u64,
 }
 
-/// A command, and what it would lose.
+/// A command, and the loss that it accepts.
 type Consent = Option<(String, String)>;
 
 pub(super) fn list(nodes: &[NodeId], separator: &str) -> String {

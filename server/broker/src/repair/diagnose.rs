@@ -1,4 +1,4 @@
-//! Answers what is wrong with a log, from the findings of all its replicas.
+//! Diagnoses a log from the findings of all its replicas.
 
 use super::Repairs;
 use super::advice::{Context, list};

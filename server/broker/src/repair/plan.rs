@@ -3,12 +3,12 @@
 //! | facts | step |
 //! |---|---|
 //! | no damage is left | done |
-//! | the other replicas have not been asked | copy from them |
+//! | the other replicas have not been queried | copy from them |
 //! | the leader has purged or replaced a hole, and a cut there deletes no record | cut |
 //! | the tail is lost, and a floor protects its committed entries | cut |
 //! | the tier has not been searched | copy from it |
 //! | a replica may have the entries, or the tier cannot be read | wait |
-//! | the controller has not confirmed which replicas exist | ask it, or else wait |
+//! | the controller has not confirmed the placement | query it, or else wait |
 //! | otherwise | wait for consent, and keep searching |
 //!
 //! A replica that waits for `repair-after-ms` is [rebuilt](is_due_for_rebuild) from intact ones.
@@ -49,7 +49,7 @@ pub(super) struct Facts {
     pub(super) cut: Cut,
     /// The reports of the other replicas, with `None` for each that did not respond.
     pub(super) reports: Vec<(NodeId, Option<Report>)>,
-    /// The replicas that may have an entry which they did not provide, once all were asked.
+    /// The possible sources of the remaining holes, or `None` before the replicas are queried.
     pub(super) holders: Option<BTreeSet<NodeId>>,
     /// Whether another replica has stand-ins that do not fit the holes at the end of the log.
     pub(super) is_end_replaced: bool,

@@ -1,4 +1,4 @@
-//! The first table: what a replica may do while it has a finding.
+//! The first table: the permissions of a replica with a finding.
 //!
 //! | finding | votes | leads | serves reads | is a source |
 //! |---|---|---|---|---|

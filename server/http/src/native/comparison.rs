@@ -57,7 +57,7 @@ pub(super) struct RepairRequest {
     accept_loss: bool,
 }
 
-/// Explains what is wrong with a log.
+/// Diagnoses the replicas of a log.
 ///
 /// Names the finding of each replica, the event that Ottla waits for, and the command that would
 /// continue without it, with the data that this would give up. It reads no log and changes nothing.

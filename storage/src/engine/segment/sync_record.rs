@@ -1,4 +1,4 @@
-//! Tells a write that a crash has torn from one that was acknowledged and then damaged.
+//! Distinguishes a torn write from an acknowledged write that was damaged later.
 //!
 //! Later frames claim that earlier ones were durable, but nothing follows the last write. Each sync
 //! therefore leaves a record in two sectors of the file's first block: an *announcement* that the
@@ -92,7 +92,7 @@ impl SyncRecord {
         file.write_all_at(position, &mut [IoSlice::new(&numbers), IoSlice::new(&samples)])
     }
 
-    /// Reads a record. One that is absent or torn says nothing.
+    /// Reads a record. An absent or torn one reads as empty.
     fn read(file: &dyn DiskFile, position: u64) -> io::Result<Self> {
         let bytes = file.read_to_vec(position, SECTOR_BYTES)?;
         let Some([confirmed, term, next, end, digest]) = numbers::decode(&bytes) else {

@@ -21,7 +21,7 @@ pub struct AcceptedLoss {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct DiscardEntries {
     pub(super) offset: u64,
-    /// Whether to go on although a replica or the tier does not respond.
+    /// Whether to proceed although a replica or the tier is unreachable.
     pub(super) ignores_silence: bool,
     /// Whether to abort the transactions whose outcome is unknown.
     pub(super) accepts_doubts: bool,

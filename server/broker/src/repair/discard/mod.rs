@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   request  ── finds the replica that performs the discard, or passes it to the tier
-//!   rules    ── decides whether it may, and what it loses
+//!   rules    ── validates the discard, and determines its loss
 //!   replace  ── writes the stand-ins on that replica; the others heal from it
 //!   receipts ── the durable record by which a discard is repeated and finished
 //!   settle   ── has the leader replicate its state afterwards

@@ -1,4 +1,4 @@
-//! Decides whether a discard may proceed, and what it loses.
+//! Validates a discard, and determines its loss.
 //!
 //! | the planned stand-ins | without `--force` | with it |
 //! |---|---|---|
