@@ -4,10 +4,11 @@ import { setTimeout as sleep } from 'node:timers/promises'
 
 export const UNKNOWN_MEMBER = 40403
 export const MEMBER_EXISTS = 40902
+export const RECORDS_MISSED = 41601
 const ATTEMPTS = 8
 const TIMEOUT_MS = 35_000 // Longer than the server's own timeout of 30 seconds.
 
-/** A failed request or record. The code is 0 if Ottla did not supply one. */
+/** A failed request. The code is 0 if Ottla did not supply one. */
 export class ApiError extends Error {
   constructor(message, retriable, code = 0) {
     super(message)

@@ -1,7 +1,7 @@
 // Prints the values of a topic as a member of a consumer group, over HTTP.
 
 import { randomUUID } from 'node:crypto'
-import { MEMBER_EXISTS, UNKNOWN_MEMBER, request, retry } from './api.mjs'
+import { MEMBER_EXISTS, RECORDS_MISSED, UNKNOWN_MEMBER, request, retry } from './api.mjs'
 import { fail, print } from './stdio.mjs'
 
 const [url, topic, group, count] = process.argv.slice(2)
@@ -18,9 +18,8 @@ let stopped = false
 for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => (stopped = true))
 
 async function join() {
-  const body = { member_id: memberId, topics: [topic], auto_offset_reset: 'earliest', auto_commit: false }
   try {
-    await retry(() => request('POST', members, body))
+    await retry(() => request('POST', members, { member_id: memberId, topics: [topic] }))
   } catch (error) {
     if (error.code !== MEMBER_EXISTS) throw error // If it exists, an earlier attempt succeeded and its response was lost.
   }
@@ -37,9 +36,13 @@ async function consume(remaining) {
       if (page.records.length === 0) continue
       await print(page.records.map(record => record.value))
       remaining -= page.records.length
-      // Committing after processing gives at-least-once delivery.
+      // Leaving the group would not commit them.
       await retry(() => request('POST', `${member}/offsets?delivery=${delivery}`, {}))
     } catch (error) {
+      if (error.code === RECORDS_MISSED) {
+        console.error(`warning: ${error.message}`) // The next poll continues after them.
+        continue
+      }
       if (error.code !== UNKNOWN_MEMBER) throw error
       await join() // The session expired. Continue at the committed offsets.
       delivery = 0

@@ -24,9 +24,13 @@ const WAIT_MS = 1000
 const SERVER_TIMEOUT_MS = 10_000
 const SILENCE_MS = 15_000
 const LEAVE_MS = 5000
+// Ottla remembers an Idempotency-Key for ten minutes, so a later retry could be stored twice.
+const KEYED_RETRY_MS_MAX = 9 * 60_000
 const REASON_BYTES = 256
 const UNKNOWN_TOPIC = 40401
 const FENCED = 40906
+/** Retention removed unread records. A group loop throws this once, and continues when called again. */
+export const RECORDS_MISSED = 41601
 // The session expired, the group rebalanced, or a partition moved.
 const REJOIN = [40403, 40905, 40907]
 
@@ -53,8 +57,8 @@ const debug = debuglog('ottla')
 export class OttlaError extends Error {
   name = 'OttlaError'
   retryAfterMs = 0
-  /** After status 207: each record's offset or error.
-   * @type {{ partition: number, offset: number | null, error_code?: number }[]} */
+  /** If records failed separately: each record's offset or error.
+   * @type {{ partition: number, offset: number | null, error_code?: number, outcome?: Outcome }[]} */
   results = []
 
   /** @param {string} message @param {Outcome} outcome @param {boolean} retriable */
@@ -149,7 +153,7 @@ export class Client {
    * @param {{ key?: string, retryMs?: number }} options @returns {Promise<any>} */
   async request(method, path, body, { key, retryMs = this.#options.retryMs } = {}) {
     const data = body && typeof body === 'object' ? JSON.stringify(body) : (body ?? '')
-    const deadline = performance.now() + retryMs
+    const deadline = performance.now() + (key ? Math.min(retryMs, KEYED_RETRY_MS_MAX) : retryMs)
     let mayHaveAppended = false
     for (let backoff = 50; ; backoff = Math.min(2 * backoff, 1000)) {
       const node = this.#current
@@ -177,7 +181,7 @@ export class Client {
   /** @param {string} group @param {string[]} topics @param {GroupOptions} options
    * @param {(records: Received[], commit: object) => Promise<void>} process */
   async #runMember(group, topics, options, process) {
-    const { signal, instanceId, sessionTimeoutMs, autoOffsetReset = 'earliest', maxRecords = 100 } = options
+    const { signal, instanceId, sessionTimeoutMs, autoOffsetReset, maxRecords = 100 } = options
     const join = {
       topics,
       // With an instance id, a repeated join replaces the member of the earlier one.
@@ -196,12 +200,12 @@ export class Client {
         const joined = await this.request('POST', members, join)
         if (joined.unknown_topics) this.#options.warn(`waiting for topics that do not exist: ${joined.unknown_topics}`)
         member = `${members}/${encodeURIComponent(joined.member_id)}`
-        let poll = `${nextPoll(joined)}&wait_ms=${WAIT_MS}&max_records=${maxRecords}`
+        let poll = `${joined.next}&wait_ms=${WAIT_MS}&max_records=${maxRecords}`
         try {
           while (!signal?.aborted) {
             // A retry has the same URL, which makes the server repeat a lost response.
             const page = await this.request('GET', poll)
-            poll = nextPoll(page)
+            poll = page.next
             if (page.records.length === 0) continue
             const action = () => process(page.records.map(decode), commitOf(joined.member_id, page))
             await this.#renewing(`${member}/heartbeat`, {}, joined.session_timeout_ms, action)
@@ -331,27 +335,15 @@ export class Producer {
 /** Returns the error in a response, which some responses with a 2xx status have too.
  * @param {number} status @param {any} body */
 function failure(status, body) {
-  /** @type {any[]} */
-  const results = (status === 207 && body?.offsets) || []
-  const failed = results.filter(entry => entry.error_code)
-  if (failed.length > 0) {
-    const worst = failed.find(entry => !entry.retriable) ?? failed[0]
-    const message = `${failed.length} of ${results.length} records failed: ${worst.message}`
-    const outcome = failed.every(entry => entry.outcome === 'not_appended') ? 'partial' : 'unknown'
-    return Object.assign(new OttlaError(message, outcome, worst.retriable, worst.error_code), { results })
-  }
   if (body?.results?.includes('unknown')) return new OttlaError('the queue did not confirm the change', 'unknown', true)
   if (status === 204 || (status < 300 && body !== null)) return null
   const outcome = body?.outcome ?? (status >= 400 && status < 500 ? 'not_appended' : 'unknown')
   // A response without Ottla's fields comes from a proxy, or was cut short.
   const retriable = body?.retriable ?? (status < 300 || status === 408 || status === 429 || status >= 500)
-  return new OttlaError(body?.message ?? `unexpected response with status ${status}`, outcome, retriable, body?.error_code)
-}
-
-/** @param {{ next?: string }} response */
-function nextPoll({ next }) {
-  if (!next) throw new OttlaError('the node is too old: this module needs a release after 0.5.0', 'not_appended', false)
-  return next
+  const error = new OttlaError(body?.message ?? `unexpected response with status ${status}`, outcome, retriable, body?.error_code)
+  error.results = body?.offsets ?? []
+  if (error.results.some(entry => !entry.outcome) && !error.results.some(entry => entry.outcome === 'unknown')) error.outcome = 'partial'
+  return error
 }
 
 /** Returns the fields that commit a poll, unless its partitions or topics have been replaced.

@@ -8,13 +8,16 @@ from functools import partial
 from threading import Event
 from urllib.parse import quote
 
-from ottla_api import MEMBER_EXISTS, UNKNOWN_MEMBER, ApiError, request, retry
+from ottla_api import ApiError, request, retry
+
+UNKNOWN_MEMBER = 40403
+MEMBER_EXISTS = 40902
+RECORDS_MISSED = 41601
 
 
 def join(members: str, member_id: str, topic: str) -> None:
-    body = {"member_id": member_id, "topics": [topic], "auto_offset_reset": "earliest", "auto_commit": False}
     try:
-        retry(partial(request, "POST", members, body))
+        retry(partial(request, "POST", members, {"member_id": member_id, "topics": [topic]}))
     except ApiError as error:
         if error.code != MEMBER_EXISTS:  # If it exists, an earlier attempt succeeded and its response was lost.
             raise
@@ -35,13 +38,16 @@ def consume(members: str, topic: str, remaining: int, stop: Event) -> None:
                 for record in page["records"]:
                     print(record.get("value") or "", flush=True)
                     remaining -= 1
-                if page["records"]:  # Committing after processing gives at-least-once delivery.
+                if page["records"]:  # Leaving the group would not commit them.
                     retry(partial(request, "POST", f"{member}/offsets?delivery={delivery}", {}))
             except ApiError as error:
-                if error.code != UNKNOWN_MEMBER:
+                if error.code == RECORDS_MISSED:  # The next poll continues after them.
+                    print(f"warning: {error}", file=sys.stderr)
+                elif error.code == UNKNOWN_MEMBER:  # The session expired. Continue at the committed offsets.
+                    join(members, member_id, topic)
+                    delivery = 0
+                else:
                     raise
-                join(members, member_id, topic)  # The session expired. Continue at the committed offsets.
-                delivery = 0
     finally:
         try:
             request("DELETE", member)

@@ -4,6 +4,7 @@ import argparse
 import sys
 import uuid
 from collections.abc import Iterator
+from functools import partial
 from urllib.parse import quote
 
 from ottla_api import ApiError, request, retry
@@ -34,17 +35,7 @@ def produce(url: str, lines: list[str]) -> None:
     body = {"records": [{"key": line.partition(" ")[0], "value": line} for line in lines]}
     # Every attempt sends the same key and body, so the server appends each record only once.
     headers = {"Idempotency-Key": str(uuid.uuid4())}
-
-    def attempt() -> None:
-        results = request("POST", url, body, headers)["offsets"]
-        # Status 207 means that some records failed. Their results contain an error instead of an offset.
-        failed = [result for result in results if "error_code" in result]
-        if failed:
-            worst = next((result for result in failed if not result["retriable"]), failed[0])
-            message = f"{len(failed)} of {len(results)} records failed: {worst['message']}"
-            raise ApiError(message, worst["retriable"], worst["error_code"])
-
-    retry(attempt)
+    retry(partial(request, "POST", url, body, headers))
 
 
 def main() -> None:

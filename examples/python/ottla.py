@@ -30,9 +30,13 @@ WAIT_MS = 1000
 SERVER_TIMEOUT_MS = 10_000
 SILENCE_SECONDS = 15
 LEAVE_SECONDS = 5
+# Ottla remembers an Idempotency-Key for ten minutes, so a later retry could be stored twice.
+KEYED_RETRY_SECONDS_MAX = 9 * 60
 REASON_BYTES = 256
 UNKNOWN_TOPIC = 40401
 FENCED = 40906
+# Retention removed unread records. A group loop raises this once, and continues when called again.
+RECORDS_MISSED = 41601
 # The session expired, the group rebalanced, or a partition moved.
 REJOIN = {40403, 40905, 40907}
 
@@ -80,7 +84,7 @@ class OttlaError(Exception):
         super().__init__(message)
         self.outcome, self.retriable, self.code = outcome, retriable, code
         self.retry_after = 0
-        self.results: list[dict[str, Any]] = []  # After status 207: each record's offset or error.
+        self.results: list[dict[str, Any]] = []  # If records failed separately: each record's offset or error.
 
     def __str__(self) -> str:
         return f"{self.args[0]} (outcome: {self.outcome})"
@@ -167,7 +171,8 @@ class Client:
     ) -> Any:
         """Returns the JSON response. The request must be safe to repeat, or have a unique `key`."""
         data = body if body is None or isinstance(body, bytes) else _json(body)
-        deadline = time.monotonic() + (self._retry_seconds if retry_seconds is None else retry_seconds)
+        seconds = self._retry_seconds if retry_seconds is None else retry_seconds
+        deadline = time.monotonic() + (min(seconds, KEYED_RETRY_SECONDS_MAX) if key else seconds)
         backoff, may_have_appended = 0.05, False
         while True:
             node = self._current
@@ -201,23 +206,23 @@ class Client:
     ) -> None:
         stop, max_records = options.pop("stop", Event()), options.pop("max_records", 100)
         # With an instance id, a repeated join replaces the member of the earlier one.
-        join = {"topics": topics, "instance_id": str(uuid4()), "auto_offset_reset": "earliest", **options}
+        join = {"topics": topics, "instance_id": str(uuid4()), "auto_commit": False, **options}
         # Only a delayed join of this loop can fence an id that no other process knows.
         rejoin = REJOIN if "instance_id" in options else REJOIN | {FENCED}
         members, member = f"/v1/groups/{quote(group, safe='')}/members", None
         last_code = 0
         try:
             while not stop.is_set():
-                joined = self.request("POST", members, {**join, "auto_commit": False})
+                joined = self.request("POST", members, join)
                 if "unknown_topics" in joined:
                     log.warning("waiting for topics that do not exist: %s", joined["unknown_topics"])
                 member = f"{members}/{quote(joined['member_id'], safe='')}"
-                poll = f"{_next_poll(joined)}&wait_ms={WAIT_MS}&max_records={max_records}"
+                poll = f"{joined['next']}&wait_ms={WAIT_MS}&max_records={max_records}"
                 try:
                     while not stop.is_set():
                         # A retry has the same URL, which makes the server repeat a lost response.
                         page = self.request("GET", poll)
-                        poll = _next_poll(page)
+                        poll = page["next"]
                         if page["records"]:
                             with self._renewing(f"{member}/heartbeat", {}, joined["session_timeout_ms"]):
                                 process(list(map(_decode, page["records"])), _commit(joined["member_id"], page))
@@ -354,13 +359,6 @@ class Producer:
 def _failure(status: int, body: Any) -> OttlaError | None:
     """Returns the error in a response, which some responses with a 2xx status have too."""
     fields = body if isinstance(body, dict) else {}
-    if status == 207 and (failed := [entry for entry in fields.get("offsets", []) if "error_code" in entry]):
-        worst = min(failed, key=lambda entry: entry["retriable"])
-        message = f"{len(failed)} of {len(fields['offsets'])} records failed: {worst['message']}"
-        is_known = all(entry["outcome"] == "not_appended" for entry in failed)
-        error = OttlaError(message, "partial" if is_known else "unknown", worst["retriable"], worst["error_code"])
-        error.results = fields["offsets"]
-        return error
     if "unknown" in fields.get("results", []):
         return OttlaError("the queue did not confirm the change", "unknown", True)
     if status == 204 or (status < 300 and body is not None):
@@ -369,13 +367,11 @@ def _failure(status: int, body: Any) -> OttlaError | None:
     # A response without Ottla's fields comes from a proxy, or was cut short.
     retriable = fields.get("retriable", status in (408, 429) or not 300 <= status < 500)
     message = fields.get("message", f"unexpected response with status {status}")
-    return OttlaError(message, outcome, retriable, fields.get("error_code", 0))
-
-
-def _next_poll(response: Mapping[str, str]) -> str:
-    if "next" not in response:
-        raise OttlaError("the node is too old: this module needs a release after 0.5.0", "not_appended", False)
-    return response["next"]
+    error = OttlaError(message, outcome, retriable, fields.get("error_code", 0))
+    error.results = fields.get("offsets", [])
+    if {entry.get("outcome") for entry in error.results} == {None, "not_appended"}:
+        error.outcome = "partial"
+    return error
 
 
 def _commit(member_id: str, page: Any) -> dict[str, object]:

@@ -9,8 +9,6 @@ from typing import Any, TypeVar
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
-UNKNOWN_MEMBER = 40403
-MEMBER_EXISTS = 40902
 ATTEMPTS = 8
 TIMEOUT_SECONDS = 35  # Longer than the server's own timeout of 30 seconds.
 
@@ -18,7 +16,7 @@ T = TypeVar("T")
 
 
 class ApiError(Exception):
-    """A failed request or record. The code is 0 if Ottla did not supply one."""
+    """A failed request. The code is 0 if Ottla did not supply one."""
 
     def __init__(self, message: str, retriable: bool, code: int = 0) -> None:
         super().__init__(message)

@@ -59,6 +59,10 @@ func consume(ctx context.Context, server, topic, group string, remaining int) er
 		}
 		poll := fmt.Sprintf("%s/records?wait_ms=1000&max_records=%d&delivery=%d", member, min(remaining, 100), delivery)
 		err := call("GET", poll, nil, &page)
+		if api.HasCode(err, api.RecordsMissed) { // The next poll continues after them.
+			log.Printf("warning: %v", err)
+			continue
+		}
 		delivery = page.Delivery
 		if err == nil && len(page.Records) > 0 {
 			for _, record := range page.Records {
@@ -67,7 +71,7 @@ func consume(ctx context.Context, server, topic, group string, remaining int) er
 				}
 			}
 			remaining -= len(page.Records)
-			// Committing after processing gives at-least-once delivery.
+			// Leaving the group would not commit them.
 			err = call("POST", fmt.Sprintf("%s/offsets?delivery=%d", member, delivery), struct{}{}, nil)
 		}
 		if api.HasCode(err, api.UnknownMember) { // The session expired. Continue at the committed offsets.
@@ -81,8 +85,7 @@ func consume(ctx context.Context, server, topic, group string, remaining int) er
 }
 
 func join(members, id, topic string) error {
-	body := map[string]any{"member_id": id, "topics": []string{topic}, "auto_offset_reset": "earliest", "auto_commit": false}
-	err := call("POST", members, body, nil)
+	err := call("POST", members, map[string]any{"member_id": id, "topics": []string{topic}}, nil)
 	if api.HasCode(err, api.MemberExists) { // An earlier attempt succeeded and its response was lost.
 		return nil
 	}

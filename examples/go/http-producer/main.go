@@ -4,12 +4,10 @@ package main
 import (
 	"bufio"
 	"crypto/rand"
-	"fmt"
 	"log"
 	"net/http"
 	"net/url"
 	"os"
-	"slices"
 	"strings"
 
 	"ottla-samples/internal/api"
@@ -70,19 +68,6 @@ func produce(endpoint string, batch []record) error {
 	// Every attempt sends the same key and body, so the server appends each record only once.
 	header := http.Header{"Idempotency-Key": {rand.Text()}}
 	return api.Retry(func() error {
-		var response struct{ Offsets []api.Error }
-		if err := api.Request("POST", endpoint, header, map[string]any{"records": batch}, &response); err != nil {
-			return err
-		}
-		// Status 207 means that some records failed. Their results contain an error instead of an offset.
-		failed := slices.DeleteFunc(response.Offsets, func(result api.Error) bool { return result.Code == 0 })
-		if len(failed) == 0 {
-			return nil
-		}
-		worst := &failed[0]
-		if i := slices.IndexFunc(failed, func(result api.Error) bool { return !result.Retriable }); i >= 0 {
-			worst = &failed[i]
-		}
-		return fmt.Errorf("%d of %d records failed: %w", len(failed), len(batch), worst)
+		return api.Request("POST", endpoint, header, map[string]any{"records": batch}, nil)
 	})
 }

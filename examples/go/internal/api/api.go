@@ -16,6 +16,7 @@ import (
 const (
 	UnknownMember = 40403
 	MemberExists  = 40902
+	RecordsMissed = 41601
 )
 
 const attempts = 8
@@ -23,7 +24,7 @@ const attempts = 8
 // The timeout is longer than the server's own timeout of 30 seconds.
 var client = http.Client{Timeout: 35 * time.Second}
 
-// Error describes a failed request or record. Code is 0 if Ottla did not supply one.
+// Error describes a failed request. Code is 0 if Ottla did not supply one.
 type Error struct {
 	Code      int    `json:"error_code"`
 	Message   string `json:"message"`

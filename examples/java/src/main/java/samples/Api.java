@@ -19,13 +19,14 @@ import java.util.Map;
 final class Api {
     static final int UNKNOWN_MEMBER = 40403;
     static final int MEMBER_EXISTS = 40902;
+    static final int RECORDS_MISSED = 41601;
 
     private static final int ATTEMPTS = 8;
     private static final Duration TIMEOUT = Duration.ofSeconds(35); // Longer than the server's own timeout of 30 seconds.
     private static final HttpClient CLIENT = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
     private static final ObjectMapper JSON = new ObjectMapper();
 
-    /** A failed request or record. The code is 0 if Ottla did not supply one. */
+    /** A failed request. The code is 0 if Ottla did not supply one. */
     static final class Failure extends IOException {
         private static final long serialVersionUID = 1;
 

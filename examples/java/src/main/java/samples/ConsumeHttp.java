@@ -33,10 +33,14 @@ public final class ConsumeHttp {
                         Terminal.print(record.path("value").textValue());
                         remaining--;
                     }
-                    if (!page.get("records").isEmpty()) { // Committing after processing gives at-least-once delivery.
+                    if (!page.get("records").isEmpty()) { // Leaving the group would not commit them.
                         call("POST", member + "/offsets?delivery=" + delivery, Map.of());
                     }
                 } catch (Api.Failure failure) {
+                    if (failure.code == Api.RECORDS_MISSED) { // The next poll continues after them.
+                        System.err.println("warning: " + failure.getMessage());
+                        continue;
+                    }
                     if (failure.code != Api.UNKNOWN_MEMBER) {
                         throw failure;
                     }
@@ -55,7 +59,7 @@ public final class ConsumeHttp {
 
     private static void join(String members, String id, String topic) throws IOException, InterruptedException {
         try {
-            call("POST", members, Map.of("member_id", id, "topics", List.of(topic), "auto_offset_reset", "earliest", "auto_commit", false));
+            call("POST", members, Map.of("member_id", id, "topics", List.of(topic)));
         } catch (Api.Failure failure) {
             if (failure.code != Api.MEMBER_EXISTS) { // If it exists, an earlier attempt succeeded and its response was lost.
                 throw failure;

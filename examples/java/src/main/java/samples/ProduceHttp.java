@@ -1,6 +1,5 @@
 package samples;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
@@ -48,16 +47,6 @@ public final class ProduceHttp {
     private static void produce(String url, List<Map<String, String>> batch) throws IOException, InterruptedException {
         // Every attempt sends the same key and body, so the server appends each record only once.
         var headers = Map.of("Idempotency-Key", UUID.randomUUID().toString());
-        Api.retry(() -> {
-            JsonNode results = Api.request("POST", url, Map.of("records", batch), headers).get("offsets");
-            // Status 207 means that some records failed. Their results contain an error instead of an offset.
-            List<JsonNode> failed = results.findParents("error_code");
-            if (failed.isEmpty()) {
-                return results;
-            }
-            JsonNode worst = failed.stream().filter(result -> !result.get("retriable").asBoolean()).findFirst().orElse(failed.get(0));
-            String message = failed.size() + " of " + batch.size() + " records failed: " + worst.get("message").asText();
-            throw new Api.Failure(message, worst.get("retriable").asBoolean(), worst.get("error_code").asInt());
-        });
+        Api.retry(() -> Api.request("POST", url, Map.of("records", batch), headers));
     }
 }
