@@ -9,62 +9,25 @@ import re
 import ssl
 import sys
 import time
-from contextlib import closing, contextmanager
-from http.client import HTTPConnection, HTTPSConnection
-from itertools import cycle, islice
-from pathlib import Path
+from contextlib import closing
+from http.client import HTTPSConnection
+from itertools import islice
 
-from harness.processes import DEADLINE, WORK, Process, listens, until
+from harness.processes import DEADLINE, until
+from harness.proxy import MINIMAL, ReverseProxy, documented
 from harness.steps import assert_equal, run_steps
 from harness.web import WebCluster, serving
-from launcher import free_port
 
 PROGRAM, BINARY = sys.argv[1:]
-MANUAL = (Path(__file__).resolve().parents[2] / "docs/operate/network.md").read_text()
-CONFIGURATIONS = re.findall(rf"```{PROGRAM}\n(.*?)```", MANUAL, re.DOTALL)
-# Most installations do not follow the manual, and responses must fit their buffers too.
-MINIMAL = {
-    "nginx": "server { listen 80; location / { proxy_pass http://10.0.0.1:8080; } }",
-    "haproxy": "listen ottla\n mode http\n bind :80\n server one 10.0.0.1:8080\n",
-}[PROGRAM]
+CONFIGURATIONS = documented(PROGRAM)
 HOST = "ottla.example"
 V2 = {"Accept": "application/vnd.kafka.text.v2+json"}
 EVENTS = {"Accept": "text/event-stream"}
 
 
-class Proxy(Process):
-    """Runs a configuration in which only the addresses are replaced."""
-
+class Proxy(ReverseProxy):
     def __init__(self, urls, text=CONFIGURATIONS[0]):
-        self.port, addresses = free_port(), cycle(url.partition("//")[2] for url in urls)
-        self.host = f"{HOST}:{self.port}"
-        text, listeners = re.subn(r"(listen|bind) :?\d+", rf"\1 127.0.0.1:{self.port}", text)
-        text = re.sub(r"10\.0\.0\.\d:8080", lambda _: next(addresses), text)
-        assert listeners == 1 and set(re.findall(r"([\w.]+):\d+", text)) == {"127.0.0.1"}, text
-        path = WORK / f"{self.port}.conf"
-        if PROGRAM == "nginx":
-            folders = "".join(f"{name}_temp_path {path}.{name};" for name in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
-            text = f"daemon off; master_process off; pid {path}.pid; events {{}} http {{ access_log off; {folders}\n{text}}}"
-        path.write_text(text)
-        super().__init__(["nginx", "-e", "stderr", "-c", path] if PROGRAM == "nginx" else ["haproxy", "-db", "-f", path])
-        self.until(f"{PROGRAM} listens", lambda: listens(self.port))
-
-    @contextmanager
-    def open(self, method, path, body=None, headers=None):
-        with closing(HTTPConnection("127.0.0.1", self.port, timeout=DEADLINE)) as connection:
-            headers = {"Host": self.host, "Content-Type": "application/json", **(headers or {})}
-            connection.request(method, path, body and json.dumps(body), headers)
-            with connection.getresponse() as response:
-                yield response
-
-    def status(self, *request):
-        with self.open(*request) as response:
-            return response.status
-
-    def json(self, *request):
-        with self.open(*request) as response:
-            assert response.status in (200, 201, 204), (response.status, response.read())
-            return json.loads(response.read() or "null")
+        super().__init__(PROGRAM, urls, text, HOST)
 
 
 def events(response):
@@ -82,7 +45,7 @@ def events(response):
 
 
 def join_native(proxy, topic):
-    member = proxy.json("POST", f"/v1/groups/{topic}/members", {"topics": [topic], "auto_offset_reset": "earliest"})
+    member = proxy.json("POST", f"/v1/groups/{topic}/members", {"topics": [topic]})
     return f"{member['next']}&wait_ms=30000", {}
 
 
@@ -115,7 +78,7 @@ def check_broken_polls(cluster, proxy, join):
 
 
 def a_broken_poll_loses_nothing(cluster, proxy):
-    with Proxy(cluster.urls, MINIMAL) as minimal:
+    with Proxy(cluster.urls, MINIMAL[PROGRAM]) as minimal:
         for join in (join_native, join_v2):
             check_broken_polls(cluster, proxy, join)
             check_broken_polls(cluster, minimal, join)
@@ -187,7 +150,7 @@ def raw_reads_survive_large_record_headers(cluster, proxy):
     topic = cluster.new_topic()
     cases = [{str(n): "v" for n in range(150)}, {"h": "v" * 6000}, {"h": "v" * 200_000}]
     proxy.json("POST", f"/v1/topics/{topic}/records", {"records": [{"value": "raw", "headers": headers} for headers in cases]})
-    with Proxy(cluster.urls, MINIMAL) as minimal:
+    with Proxy(cluster.urls, MINIMAL[PROGRAM]) as minimal:
         for offset in range(len(cases)):
             for through in (proxy, minimal):
                 path = f"/v1/topics/{topic}/partitions/0/records?offset={offset}"
@@ -204,9 +167,9 @@ def a_wide_group_stream_resumes(cluster, proxy):
     topic, values = "w" * 41, [f"{n:03}" for n in range(400)]
     cluster.create(topic, 200, replication_factor=1)
     proxy.json("POST", f"/v1/topics/{topic}/records", {"records": [{"partition": int(n) % 200, "value": n} for n in values]})
-    with Proxy(cluster.urls, MINIMAL) as minimal:
+    with Proxy(cluster.urls, MINIMAL[PROGRAM]) as minimal:
         for through in (proxy, minimal):
-            path = f"/v1/groups/wide-{through.port}/records?topics={topic}&auto_offset_reset=earliest&instance_id=one"
+            path = f"/v1/groups/wide-{through.port}/records?topics={topic}&instance_id=one"
             with through.open("GET", path, None, EVENTS) as response:
                 received = list(islice(events(response), 391))
             with through.open("GET", path, None, EVENTS | {"Last-Event-ID": received[-1][0]}) as response:
@@ -240,5 +203,5 @@ STEPS = [
 ]
 os.environ["OTTLA_HTTP_HOST"] = HOST
 nodes = WebCluster(BINARY)
-with Proxy(nodes.urls) as documented:
-    run_steps(PROGRAM, STEPS, nodes, documented)
+with Proxy(nodes.urls) as front:
+    run_steps(PROGRAM, STEPS, nodes, front)

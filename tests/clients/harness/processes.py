@@ -58,10 +58,10 @@ def output_of(words):
 class Process:
     """A background process. As a context manager, it ends with the block and prints its output after a failure."""
 
-    def __init__(self, words):
+    def __init__(self, words, **options):
         self.log = WORK / f"{next(_files)}.log"
         with self.log.open("w") as log:
-            self.child = subprocess.Popen([*DIE_WITH_PARENT, *words], stdin=subprocess.PIPE, stdout=log, stderr=log)
+            self.child = subprocess.Popen([*DIE_WITH_PARENT, *words], stdin=subprocess.PIPE, stdout=log, stderr=log, **options)
         atexit.register(self.kill)
 
     def __enter__(self):
