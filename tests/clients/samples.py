@@ -103,9 +103,11 @@ class Forward(BaseHTTPRequestHandler):
             return
         if is_produce and (proxy.inject("partial produce") or proxy.inject("rejected record")):
             # The record was appended, but is reported as failed. A retry with another key would duplicate it.
-            results = json.loads(text)
-            results["offsets"][-1] |= {"offset": None, "error_code": 50301, "message": "injected", "retriable": "-rejected" not in path}
-            status, text = 207, json.dumps(results).encode()
+            results = json.loads(text)["offsets"]
+            failure = {"retriable": "-rejected" not in path, "outcome": "unknown"}
+            results[-1] |= {"offset": None, "error_code": 50301, "message": "injected", **failure}
+            error = {"error_code": 50005, "message": f"1 of {len(results)} records failed: injected", **failure}
+            status, text = 500, json.dumps(error | {"offsets": results}).encode()
         if path.endswith("/members") and proxy.inject("lost join"):
             return
         if is_poll and json.loads(text).get("records") and proxy.inject("lost later poll" if has_committed else "lost poll"):
@@ -186,12 +188,24 @@ def check_pair(node: str, address: str, name: str, producer: list[str], consumer
 
 
 def check_rejection(proxy: Proxy, address: str, name: str, producer: list[str]) -> None:
-    """A 207 response with an error that is not retriable must fail the producer."""
+    """A partial failure that is not retriable must fail the producer."""
     topic = f"{name}-rejected"
     api(proxy.node, "PUT", f"/v1/topics/{topic}", {"partitions": 1})
     proxy.pending.add("rejected record")
     result = run([*producer, address, topic], ["a 1", "b 2"])
     assert result.returncode == 1 and "1 of 2 records failed: injected" in result.stderr, result
+
+
+def check_missed_records(node: str, name: str, consumer: list[str]) -> None:
+    """A consumer reports once that unread records were removed, and continues after them."""
+    topic = f"{name}-trimmed"
+    api(node, "PUT", f"/v1/topics/{topic}", {"partitions": 1})
+    api(node, "POST", f"/v1/topics/{topic}/records", {"records": [{"value": value} for value in "abcd"]})
+    consume = [*consumer, f"http://{node}", topic, topic, "1"]
+    assert output(consume) == ["a"]
+    api(node, "POST", f"/v1/topics/{topic}/partitions/0/trim", {"offset": 3})
+    result = run(consume)
+    assert (result.returncode, result.stdout, result.stderr.count("offsets 1 to 2")) == (0, "d\n", 1), result
 
 
 def check_long_lines(node: str, address: str, name: str, producer: list[str]) -> None:
@@ -220,6 +234,7 @@ def main() -> None:
                     check_pair(node["http"], address, name, producer, consumer)
                     assert not proxy.pending, f"{name}: faults not injected: {proxy.pending}"
                     check_rejection(proxy, address, name, producer)
+                check_missed_records(node["http"], name, consumer)
             check_long_lines(node["http"], node["kafka"] if protocol == "kafka" else f"http://{node['http']}", name, producer)
             print(f"samples: {language}_{protocol}", flush=True)
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from threading import Event, Thread
 
 from harness.processes import DEADLINE, WORK, Process, until
-from harness.steps import assert_equal, run_steps
+from harness.steps import assert_equal, assert_mentions, run_steps
 from harness.web import WebCluster, serving
 from launcher import free_port
 
@@ -177,8 +177,34 @@ def produce_as_one_batch(cluster, name, records, error=None, forward=None):
 def a_rejected_record_fails_its_batch(cluster):
     name = cluster.new_topic(2)
     records = [{"partition": 0, "value": "a"}, {"partition": 1, "value": "b", "timestamp": "2999-01-01"}]
-    app = produce_as_one_batch(cluster, name, records, [40007, "partial"])
-    assert_equal((app.events("stored"), cluster.values(name)), ([[True, False]], ["first", "a"]))
+    app = produce_as_one_batch(cluster, name, records, [40007, "not_appended"])
+    assert_equal((app.events("counts"), cluster.values(name)), ([[1, 3]], ["first"]))
+
+
+def a_final_partial_failure_names_the_stored_records(cluster):
+    name = cluster.new_topic(2)
+
+    def forward(exchange):
+        if b"first" in exchange.body:
+            return exchange.forward(cluster)
+        failed = {"partition": 1, "offset": None, "error_code": 40007, "retriable": False, "outcome": "not_appended"}
+        error = {"error_code": 50005, "message": "injected", "retriable": False, "outcome": "unknown"}
+        return 500, json.dumps(error | {"offsets": [{"partition": 0, "offset": 1}, failed]}).encode()
+
+    app = produce_as_one_batch(cluster, name, keyed("ab"), [50005, "partial"], forward)
+    assert_equal(app.events("stored"), [[True, False]])
+
+
+def no_write_is_retried_after_its_key_may_be_forgotten(_):
+    def answer(exchange):
+        exchange.send_response(503)
+        exchange.send_header("Retry-After", "600")
+        exchange.send_header("Content-Length", "0")
+        exchange.end_headers()
+
+    with serving(answer) as url:
+        for role in ("produce", "transact"):
+            App([url], role, "late", retry_seconds=3600).finish([{"topic": "late", "value": "a"}], [0, "unknown"])
 
 
 def a_partial_batch_is_completed(cluster):
@@ -200,9 +226,9 @@ def a_partial_batch_is_completed(cluster):
     for node in cluster.nodes[1:]:
         with cluster.killed(node):
             status, body = attempts[0].forward(cluster)
-        if status == 207:
+        if json.loads(body).get("error_code") == 50005:
             break
-    assert_equal(status, 207)
+    assert_equal((status, [entry["offset"] is None for entry in json.loads(body)["offsets"]].count(True)), (500, 1))
     responses.append((status, body))
     restarted.set()
     until("the producer has finished", done.is_set)
@@ -277,6 +303,22 @@ def a_recreated_topic_is_read_from_its_start(cluster):
         for app in (consumer, copier):
             app.gate.touch()
             app.await_seen("abc")
+
+
+def missed_records_are_reported_once(cluster):
+    name = create(cluster)
+    cluster.append(name, "a")
+    roles = ("consume", "transform")
+    for role in roles:
+        with App(cluster.urls, role, name) as app:
+            await_finished(cluster, app, name, role, 1)
+    cluster.append(name, "bcd")
+    cluster.trim(name, 3)
+    for role in roles:
+        assert_mentions(App(cluster.urls, role, name).finish(error=[41601, "not_appended"]).output(), "offsets 1 to 2")
+        with App(cluster.urls, role, name) as app:
+            await_finished(cluster, app, name, role, 4)
+        assert_equal(app.finish().events("seen"), ["d"])
 
 
 def each_login_works_over_tls(_):
@@ -355,11 +397,14 @@ STEPS = [
     lost_responses_lose_no_record,
     errors_state_the_outcome,
     a_rejected_record_fails_its_batch,
+    a_final_partial_failure_names_the_stored_records,
+    no_write_is_retried_after_its_key_may_be_forgotten,
     binary_records_and_tombstones_are_copied,
     a_failed_handler_loses_no_record,
     a_slow_handler_keeps_its_lock_and_session,
     a_replaced_process_stores_nothing,
     a_recreated_topic_is_read_from_its_start,
+    missed_records_are_reported_once,
     applications_survive_the_loss_of_each_node,
     a_partial_batch_is_completed,
     each_login_works_over_tls,
