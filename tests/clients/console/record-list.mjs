@@ -91,7 +91,7 @@ async function consumers(page, base, inspect) {
     await api(`${base}/v1/queues/newer/reset`, 'POST', { to: 'latest' });
     await commit(['billing'], 1);
     await commit(['shipping'], 0);
-    await api(`${base}/v1/groups/fresh/members`, 'POST', { topics: ['jobs'], auto_offset_reset: 'earliest', session_timeout_ms: 300_000 });
+    await api(`${base}/v1/groups/fresh/members`, 'POST', { topics: ['jobs'], session_timeout_ms: 300_000 });
     await page.goto(`${base}/#/topics/jobs/records?from=0&partition=0&limit=1`);
     const row = (hasText) => page.getByRole('list', { name: 'Consumers of the record' }).getByRole('listitem').filter({ hasText });
     for (const text of [/mailer\s*in flight\s*delivered 1 time; locked until/, /newer\s*before its start/, /billing\s*passed/, /shipping\s*not passed/, /fresh\s*not passed/]) {

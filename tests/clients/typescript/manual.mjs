@@ -32,10 +32,10 @@ export async function produceAndRead() {
     ] },
   }))
   assert.equal(written.offsets[0].partition, 2)
-  const partial = await bodyOf(POST(topic, {
+  const invalid = await POST(topic, {
     params, body: { records: [{ partition: 1, value: 'a' }, { partition: 0, value: 'b', timestamp: '2999-01-01' }] },
-  }))
-  assert.equal(partial.offsets[1].outcome, 'not_appended')
+  })
+  assert.equal(invalid.error?.outcome, 'not_appended')
   for (const duplicate of [undefined, true]) {
     const { offsets } = await bodyOf(POST(topic, {
       params: { ...params, header: { 'Idempotency-Key': 'click-42' } }, body: { records: [{ key: 'ada', value: 'once' }] },
@@ -78,7 +78,7 @@ export async function produceAndRead() {
 export async function consume() {
   const group = { path: { group: 'billing' } }
   const { member_id } = await bodyOf(POST('/v1/groups/{group}/members', {
-    params: group, body: { topics: ['clicks'], auto_offset_reset: 'earliest', instance_id: 'w1', auto_commit: false },
+    params: group, body: { topics: ['clicks'], instance_id: 'w1', auto_commit: false },
   }))
   const params = { path: { ...group.path, member: member_id } }
   const records = '/v1/groups/{group}/members/{member}/records'
@@ -86,18 +86,18 @@ export async function consume() {
   assert.equal(poll.records[0].topic, 'clicks')
   assert.ok(poll.next.endsWith(`delivery=${poll.delivery}`))
   const offsets = poll.partitions.map(({ topic, topic_id, partition, next_offset }) => ({ topic, topic_id, partition, offset: next_offset }))
-  await done(POST('/v1/groups/{group}/members/{member}/offsets', { params }))
+  await done(POST('/v1/groups/{group}/members/{member}/offsets', { params: { ...params, query: { delivery: poll.delivery } } }))
   await done(POST('/v1/groups/{group}/members/{member}/offsets', { params, body: { offsets } }))
   await done(POST('/v1/transactions', { body: { group: 'billing', member_id, generation: poll.generation, offsets } }))
   await done(GET(records, { params: { ...params, query: { delivery: poll.delivery, wait_ms: 0 } } }))
   assert.equal((await bodyOf(POST('/v1/groups/{group}/members/{member}/heartbeat', { params }))).assigned.length, 3)
   await done(PATCH('/v1/groups/{group}/members/{member}', { params, body: { topics: ['clicks', 'visits'] } }))
-  await done(DELETE('/v1/groups/{group}/members/{member}', { params: { ...params, query: { commit: false } } }))
+  await done(DELETE('/v1/groups/{group}/members/{member}', { params }))
   await done(PUT('/v1/groups/{group}/offsets', { params: group, body: { offsets } }))
   await done(POST('/v1/groups/{group}/reset', { params: group, body: { to: 'earliest', topics: ['clicks'] } }))
   assert.ok((await bodyOf(GET('/v1/groups/{group}/lag', { params: group }))).lag > 0)
   const events = await bodyOf(GET('/v1/groups/{group}/records', {
-    params: { ...group, query: { topics: 'clicks', auto_offset_reset: 'earliest' } }, parseAs: 'stream',
+    params: { ...group, query: { topics: 'clicks' } }, parseAs: 'stream',
   }))
   await events.cancel()
 }
@@ -106,7 +106,7 @@ export async function work() {
   const params = { path: { queue: 'mailer' } }
   const emails = { path: { topic: 'emails' } }
   for (const topic of ['emails', 'emails-dead']) await done(PUT('/v1/topics/{topic}', { params: { path: { topic } } }))
-  await done(PUT('/v1/queues/{queue}', { params, body: { topics: ['emails'], backoff_ms: 1000, dead_letter_topic: 'emails-dead' } }))
+  await done(PUT('/v1/queues/{queue}', { params, body: { topics: ['emails'], dead_letter_topic: 'emails-dead' } }))
   await done(PATCH('/v1/queues/{queue}', { params, body: { deliveries_max: 10, lock_ms: 600_000 } }))
   const later = Date.now() + 3_600_000
   await done(POST('/v1/topics/{topic}/records', {

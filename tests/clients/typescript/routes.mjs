@@ -43,7 +43,7 @@ await send('POST /v1/topics/t/records', { records: [
 ] })
 const { records } = await send('POST /v1/queues/t-jobs/receive', { wait_ms: 20000 })
 await send('POST /v1/queues/t-jobs/reject', { receipts: [records[0].receipt], reason: 'no' })
-await send('POST /v1/groups/t/members', { member_id: 't', topics: ['t', 'missing'], auto_offset_reset: 'earliest', session_timeout_ms: 600_000 })
+await send('POST /v1/groups/t/members', { member_id: 't', topics: ['t', 'missing'], session_timeout_ms: 600_000 })
 await send('POST /consumers/v2', { name: 't', 'auto.offset.reset': 'earliest' }, V2)
 await send('POST /consumers/v2/instances/t/subscription', { topics: ['t'] }, V2)
 await send('POST /consumers/v2/instances/t/offsets')

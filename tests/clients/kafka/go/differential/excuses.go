@@ -52,6 +52,8 @@ var meant = []Excuse{
 	{"describe_configs/a group: *.Configs[share.assign*]", "there", "nothing", "a share group's assignment is computed with each heartbeat"},
 	{"describe_configs/a group: *.Configs[share.isolation.level].Value", "*", "\"read_committed\"",
 		"queues read committed records only"},
+	{"describe_configs/a group: *.Configs[share.auto.offset.reset].Value", "\"latest\"", "\"earliest\"",
+		"a new queue does not skip the jobs that are waiting"},
 	{"describe_configs/a group: *.Configs[share.retry.*]", "nothing", "there", "Kafka has no back-off"},
 	{"describe_configs/a group: *.Configs[share.delivery.delay.ms]", "nothing", "there", "Kafka has no delayed delivery"},
 	{"describe_configs/a group: *.Configs[share.order.by.key.enable]", "nothing", "there", "Kafka has no ordering by key"},
