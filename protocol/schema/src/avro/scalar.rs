@@ -2,7 +2,9 @@
 
 use super::temporal::Temporal;
 use super::types::{DURATION_UNITS, Type};
-use crate::encoding::{Decimal, Digits, Fit, Json, Payload, Rejection, double, float, integer};
+use crate::encoding::{
+    Decimal, Digits, Fit, Json, Payload, Rejection, double, float, integer, rounded,
+};
 use std::str::FromStr;
 use uuid::Uuid;
 
@@ -77,14 +79,12 @@ pub(super) fn write(
         Type::Int => whole::<i32>(payload, json),
         Type::Long => whole::<i64>(payload, json),
         Type::Float => {
-            let (value, fit) =
-                float(json).or_else(|it| rounded_default(json, notation).ok_or(it))?;
+            let (value, fit) = float(json).or_else(|it| lenient(json, notation).ok_or(it))?;
             payload.bytes(&value.to_le_bytes());
             Ok(fit)
         }
         Type::Double => {
-            let (value, fit) =
-                double(json).or_else(|it| rounded_default(json, notation).ok_or(it))?;
+            let (value, fit) = double(json).or_else(|it| lenient(json, notation).ok_or(it))?;
             payload.bytes(&value.to_le_bytes());
             Ok(fit)
         }
@@ -118,11 +118,14 @@ fn whole<T: FromStr + Into<i64>>(payload: &mut Payload, json: &Json<'_>) -> Resu
     Ok(fit)
 }
 
-/// A default with too many digits stands for the nearest float, as it does for every reader of the
-/// schema.
-fn rounded_default<T: FromStr>(json: &Json<'_>, notation: Notation) -> Option<(T, Fit)> {
-    let text = json.text().filter(|_| notation == Notation::Default)?;
-    Some((text.parse().ok()?, Fit::Converted))
+/// A number with too many digits stands for the nearest float in a default, as it does for every
+/// reader of the schema, and in the standard encoding, as it does in Confluent's REST Proxy.
+fn lenient<T: FromStr + Into<f64> + Copy>(json: &Json<'_>, notation: Notation) -> Option<(T, Fit)> {
+    match notation {
+        Notation::Native => None,
+        Notation::Standard => rounded(json),
+        Notation::Default => Some((json.text()?.parse().ok()?, Fit::Converted)),
+    }
 }
 
 fn bytes(payload: &mut Payload, bytes: &[u8], size: Option<usize>) -> Result<Fit, Rejection> {

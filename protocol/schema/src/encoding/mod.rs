@@ -11,6 +11,6 @@ pub(crate) mod time;
 pub(crate) use budget::Budget;
 pub(crate) use decimal::Decimal;
 pub(crate) use document::{Json, Member, OBJECT_BYTES, VALUE_BYTES};
-pub(crate) use number::{Digits, Fit, double, float, integer};
+pub(crate) use number::{Digits, Fit, double, float, integer, rounded};
 pub(crate) use payload::Payload;
 pub(crate) use rejection::Rejection;

@@ -111,6 +111,13 @@ pub(crate) fn float(json: &Json<'_>) -> Result<(f32, Fit), Rejection> {
     }
 }
 
+/// Returns the float that is nearest to a number with too many digits. A number beyond the range of
+/// the type has none.
+pub(crate) fn rounded<T: FromStr + Into<f64> + Copy>(json: &Json<'_>) -> Option<(T, Fit)> {
+    let value: T = nearest(json).ok()?;
+    value.into().is_finite().then_some((value, Fit::Converted))
+}
+
 fn nearest<T: FromStr>(json: &Json<'_>) -> Result<T, Rejection> {
     let value = json.text().and_then(|text| text.parse().ok());
     value.ok_or_else(|| Rejection::expected("a number", json))

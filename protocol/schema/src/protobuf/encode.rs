@@ -9,7 +9,7 @@ use super::form::{Form, is_null_value, wrapped_field};
 use super::prune::is_text;
 use super::{well_known, wire};
 use crate::dialect::Dialect;
-use crate::encoding::{Json, Member, Payload, Rejection, double, float, integer};
+use crate::encoding::{Json, Member, Payload, Rejection, double, float, integer, rounded};
 use crate::error::Error;
 use crate::limits::DEPTH_MAX;
 use prost_reflect::{EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
@@ -161,7 +161,7 @@ impl<'a> Writer<'a> {
         // A default is left out, as other serializers do, so that equal keys go to the same
         // partition. Only defaults are encoded as zeros.
         let mut value = Payload::default();
-        scalar(&mut value, field, json)?;
+        scalar(&mut value, field, json, self.dialect)?;
         if value.0.iter().any(|byte| *byte != 0) {
             tag(payload, field.number(), wire::type_of(&field.kind()));
             payload.bytes(&value.0);
@@ -178,7 +178,7 @@ impl<'a> Writer<'a> {
         let mut packed = Payload::default();
         for (index, item) in items.iter().enumerate() {
             let written = if field.is_packed() {
-                scalar(&mut packed, field, item)
+                scalar(&mut packed, field, item, self.dialect)
             } else {
                 self.tagged(payload, field, item)
             };
@@ -234,7 +234,7 @@ impl<'a> Writer<'a> {
             Some(message) => delimited(payload, field.number(), &self.message(message, json)?.0),
             None => {
                 tag(payload, field.number(), wire::type_of(&kind));
-                scalar(payload, field, json)?;
+                scalar(payload, field, json, self.dialect)?;
             }
         }
         payload.check_room(0)
@@ -265,10 +265,21 @@ fn scalar(
     payload: &mut Payload,
     field: &FieldDescriptor,
     json: &Json<'_>,
+    dialect: Dialect,
 ) -> Result<(), Rejection> {
+    // Confluent's REST Proxy rounds a number with too many digits.
+    let rounds = dialect == Dialect::Standard;
     match field.kind() {
-        Kind::Double => payload.bytes(&double(json)?.0.to_le_bytes()),
-        Kind::Float => payload.bytes(&float(json)?.0.to_le_bytes()),
+        Kind::Double => {
+            let (value, _) =
+                double(json).or_else(|it| rounded(json).filter(|_| rounds).ok_or(it))?;
+            payload.bytes(&value.to_le_bytes());
+        }
+        Kind::Float => {
+            let (value, _) =
+                float(json).or_else(|it| rounded(json).filter(|_| rounds).ok_or(it))?;
+            payload.bytes(&value.to_le_bytes());
+        }
         Kind::Int32 => payload.varint(i64::from(integer::<i32>(json)?.0).cast_unsigned()),
         Kind::Int64 => payload.varint(integer::<i64>(json)?.0.cast_unsigned()),
         Kind::Uint32 => payload.varint(integer::<u32>(json)?.0.into()),
