@@ -11,7 +11,7 @@ use client::Client;
 use client::consumer::Record;
 use client::queue::{Job, Receive};
 use serde::Serialize;
-use server_core::security::terminal::escape_line;
+use server_core::security::terminal::escape_reversibly;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -21,7 +21,8 @@ const POLL_WAIT_MAX: Duration = Duration::from_secs(20);
 /// Flags of `ottla queue receive`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Each record is one line: its receipt, a space, and its value with control characters escaped.
+Each record is one line: its receipt, a space, and its value. Backslashes, control characters and
+invalid UTF-8 are escaped, and printf %b restores them.
 --format json prints the exact value, with the key, headers, position and delivery count.
 If no record is ready in time, nothing is printed and the exit code is 0.
 
@@ -79,7 +80,8 @@ pub(super) async fn run(
         let delivery_count = *delivery_count;
         let locked_until = *locked_until;
         let job = JobAsJson { record: RecordAsJson(record), receipt, delivery_count, locked_until };
-        output.result(&job, |_| format!("{receipt} {}", escape_line(&record.text())))?;
+        let value = record.value.as_deref().unwrap_or_default();
+        output.result(&job, |_| format!("{receipt} {}", escape_reversibly(value)))?;
     }
     // A record that could not be written must not be acknowledged.
     output.flush()?;

@@ -46,6 +46,17 @@ pub fn escape_bytes(bytes: &[u8], escape: fn(&str) -> Cow<'_, str>) -> String {
     escaped
 }
 
+/// Escapes bytes for one line, so that `printf %b` of Bash or GNU restores them exactly.
+pub fn escape_reversibly(bytes: &[u8]) -> String {
+    escape_bytes(bytes, |text| {
+        replace(
+            text,
+            |it| it == '\\' || is_unsafe(it),
+            |out, it| out.extend(it.to_string().as_bytes().escape_ascii().map(char::from)),
+        )
+    })
+}
+
 fn push_escape(out: &mut String, character: char) {
     match u8::try_from(character) {
         Ok(byte) if byte.is_ascii() => out.extend(byte.escape_ascii().map(char::from)),
@@ -94,6 +105,18 @@ mod tests {
             let escaped = escape_json(&json);
             prop_assert!(!escaped.contains(is_unsafe));
             prop_assert_eq!(serde_json::from_str::<String>(&escaped).unwrap(), text);
+        }
+    }
+
+    #[test]
+    fn different_bytes_have_different_reversible_escapes() {
+        for (bytes, expected) in [
+            (&b"a\nb"[..], r"a\nb"),
+            (br"a\nb", r"a\\nb"),
+            ("é \"\u{85}\u{202e}".as_bytes(), r#"é "\xc2\x85\xe2\x80\xae"#),
+            (b"\x85\x1b", r"\x85\x1b"),
+        ] {
+            assert_eq!(escape_reversibly(bytes), expected);
         }
     }
 }
