@@ -7,7 +7,6 @@
 
 mod cluster;
 
-use client::consumer::AutoOffsetReset;
 use client::{Consumer, Producer};
 use cluster::{Cluster, Outcome};
 use std::process::ExitCode;
@@ -47,8 +46,8 @@ async fn receive(
     group: &str,
     predicate: impl Fn(&str) -> bool,
 ) -> Outcome<(usize, usize)> {
-    let builder = Consumer::builder(cluster.servers()).group(group).topics(["book"]);
-    let mut consumer = builder.begin(AutoOffsetReset::Earliest).build()?;
+    let mut consumer =
+        Consumer::builder(cluster.servers()).group(group).topics(["book"]).build()?;
     let mut received = 0;
     let mut matched = 0;
     while received < BOOK.lines().count() {

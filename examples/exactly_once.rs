@@ -9,7 +9,7 @@
 
 mod cluster;
 
-use client::consumer::{AutoOffsetReset, PartitionEvent};
+use client::consumer::PartitionEvent;
 use client::producer::NewRecord;
 use client::{Client, Consumer, Isolation, PartitionId, TopicName, TopicPartition};
 use cluster::{Cluster, Outcome};
@@ -56,7 +56,7 @@ async fn example() -> Outcome<()> {
 
 fn join(client: &Client) -> Outcome<Consumer> {
     let builder = client.consumer().group("splitter").topics(["lines"]).manual_commit();
-    Ok(builder.begin(AutoOffsetReset::Earliest).records_max(LINES_PER_POLL).build()?)
+    Ok(builder.records_max(LINES_PER_POLL).build()?)
 }
 
 /// Processes one poll in one transaction, and returns the number of lines that it committed.

@@ -9,7 +9,7 @@
 
 mod cluster;
 
-use client::consumer::{AutoOffsetReset, StartPosition};
+use client::consumer::StartPosition;
 use client::{Consumer, PartitionId, Producer, TopicName};
 use cluster::{Cluster, Outcome};
 use std::collections::BTreeMap;
@@ -36,7 +36,6 @@ async fn example() -> Outcome<()> {
     let mut lines = Consumer::builder(cluster.servers())
         .group("word-count")
         .topics(["lines"])
-        .begin(AutoOffsetReset::Earliest)
         .manual_commit()
         .build()?;
     let mut counts = BTreeMap::<String, u64>::new();

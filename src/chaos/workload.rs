@@ -5,7 +5,6 @@ use super::recorder::Recorder;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::commands::demo::shutdown_signal;
-use client::consumer::AutoOffsetReset;
 use client::{Call, Client, Consumer, NewTopic, Producer, TopicName};
 use reqwest::Method;
 use serde::Deserialize;
@@ -35,7 +34,7 @@ pub(super) async fn run(urls: &[String]) -> Result<Exit, Failure> {
             .await?;
     }
     let producer = client.producer().build()?;
-    let consumer = client.consumer().group(GROUP).topics([TOPIC]).begin(AutoOffsetReset::Earliest);
+    let consumer = client.consumer().group(GROUP).topics([TOPIC]);
     let mut consumer = consumer.build()?;
     tokio::select! {
         result = produce(&producer) => result?,

@@ -59,18 +59,56 @@ pub enum Notes {
 /// waiting.
 #[derive(Debug)]
 pub struct Output {
-    stdout: BufWriter<Stdout>,
+    stdout: BufWriter<Sink>,
     is_terminal: bool,
     format: Format,
     colour: Colour,
     notes: Notes,
 }
 
+/// Where results are written.
+#[derive(Debug)]
+enum Sink {
+    Stdout(Stdout),
+    Memory(Vec<u8>),
+}
+
+impl Write for Sink {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self {
+            Self::Stdout(stdout) => stdout.write(bytes),
+            Self::Memory(memory) => memory.write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        match self {
+            Self::Stdout(stdout) => stdout.flush(),
+            Self::Memory(_) => Ok(()),
+        }
+    }
+}
+
 impl Output {
     /// Creates an output that writes to standard output and standard error.
     pub fn new(format: Format, colour: Colour, notes: Notes) -> Self {
-        let stdout = BufWriter::with_capacity(BUFFER_BYTES, io::stdout());
+        let stdout = BufWriter::with_capacity(BUFFER_BYTES, Sink::Stdout(io::stdout()));
         Self { stdout, is_terminal: io::stdout().is_terminal(), format, colour, notes }
+    }
+
+    /// Returns an output with the same settings that collects its results, as a pipe would get
+    /// them.
+    #[must_use]
+    pub fn in_memory(&self) -> Self {
+        Self { stdout: BufWriter::new(Sink::Memory(Vec::new())), is_terminal: false, ..*self }
+    }
+
+    /// Returns the results that an output of [`Output::in_memory`] has collected.
+    pub fn into_bytes(self) -> io::Result<Vec<u8>> {
+        match self.stdout.into_inner()? {
+            Sink::Memory(bytes) => Ok(bytes),
+            Sink::Stdout(_) => Ok(Vec::new()),
+        }
     }
 
     /// Returns the output format.

@@ -142,11 +142,11 @@ impl ConsumerBuilder {
     }
 
     /// Sets where to start reading a partition that has no committed offset, like Kafka's
-    /// `auto.offset.reset`. The default is the end of the partition.
+    /// `auto.offset.reset`. The default is the first record.
     ///
-    /// This also applies when the position is out of range. If records were removed before they
-    /// were read, both `AutoOffsetReset::Earliest` and `AutoOffsetReset::Latest` resume at the log
-    /// start offset.
+    /// This also applies when the position is beyond the end. If records were removed before they
+    /// were read, one poll fails, and both `AutoOffsetReset::Earliest` and
+    /// `AutoOffsetReset::Latest` then resume at the log start offset.
     #[must_use]
     pub const fn begin(mut self, begin: AutoOffsetReset) -> Self {
         self.options.offset_reset = begin;

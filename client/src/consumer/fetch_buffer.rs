@@ -4,7 +4,7 @@
 //! Invariant: a partition's position is the offset of the next record to return to the application.
 
 use super::batch::{PartitionEvent, Polled};
-use super::fetcher::{FetcherEvent, FetcherEventKind, Page};
+use super::fetcher::{FetcherEvent, FetcherEventKind, Gap, Page};
 use super::record::Record;
 use crate::Error;
 use protocol::TopicPartition;
@@ -23,6 +23,8 @@ pub(super) struct FetchBuffer {
     /// The partition that returned records most recently. It comes last in the next round-robin
     /// pass.
     last_polled: Option<Arc<TopicPartition>>,
+    /// The gaps that have not been reported, at most one per partition.
+    gaps: BTreeMap<Arc<TopicPartition>, Gap>,
 }
 
 /// Whether a partition's records are returned to the application.
@@ -82,11 +84,13 @@ impl FetchBuffer {
             error: None,
             fetcher_guard,
         };
+        self.gaps.remove(&partition);
         self.states.insert(partition, state);
     }
 
     /// Stops reading a partition and returns its position.
     pub(super) fn stop(&mut self, partition: &TopicPartition) -> Option<u64> {
+        self.gaps.remove(partition);
         self.states.remove(partition)?.position
     }
 
@@ -165,11 +169,28 @@ impl FetchBuffer {
                 state.position = Some(page.start_offset);
                 state.page = Some(page);
             }
+            FetcherEventKind::Gap(gap) => {
+                self.gaps.entry(partition).or_insert(gap);
+            }
             FetcherEventKind::Finished => state.is_finished = true,
             FetcherEventKind::Failed(error) => {
                 state.error = Some(error);
                 state.fetcher_guard = None;
             }
+        }
+    }
+
+    /// Returns a gap that has not been reported.
+    pub(super) fn first_gap(&self) -> Option<(Arc<TopicPartition>, Gap)> {
+        self.gaps.first_key_value().map(|(at, gap)| (Arc::clone(at), gap.clone()))
+    }
+
+    /// Records that the gap of a partition was reported. A position before it is not committed
+    /// again, because that would report it to the next member too.
+    pub(super) fn remove_gap(&mut self, at: &TopicPartition) {
+        let start = self.gaps.remove(at).and_then(|gap| gap.group_start);
+        if let Some(state) = self.states.get_mut(at).filter(|state| state.position < start) {
+            state.is_dirty = false;
         }
     }
 

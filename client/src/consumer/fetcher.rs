@@ -11,6 +11,7 @@ use crate::{Backoff, Client, Error, FetchRequest};
 use protocol::TopicPartition;
 use protocol::batch::RecordBatch;
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -42,10 +43,20 @@ pub(super) enum FetcherEventKind {
     StartOffset(u64),
     /// A page that advances the position.
     Page(Page),
+    /// Records were removed before they were read, and the fetcher continues after them.
+    Gap(Gap),
     /// All pages before the end offset were delivered, and the fetcher has stopped.
     Finished,
     /// The partition cannot be read, and the fetcher has stopped.
     Failed(Error),
+}
+
+/// Records that retention or a trim has removed before the consumer read them.
+#[derive(Debug, Clone)]
+pub(super) struct Gap {
+    pub(super) error: Error,
+    /// The offset to commit, if the position came from the group.
+    pub(super) group_start: Option<u64>,
 }
 
 /// A range of offsets fetched from one partition. It has no records if it covers only markers and
@@ -112,11 +123,14 @@ impl Fetcher {
                 {
                     let next_offset =
                         self.resolve_offset(self.reset_position(offset, &error)).await?;
-                    tracing::warn!(
-                        "{}: {}",
-                        self.partition,
-                        reset_warning(offset, next_offset, &error)
-                    );
+                    if error.range().is_some_and(|range| offset < range.start) {
+                        self.report_gap(offset..next_offset, error);
+                    } else {
+                        tracing::warn!(
+                            "{}: resuming at offset {next_offset}: {error}",
+                            self.partition
+                        );
+                    }
                     offset = next_offset;
                     continue;
                 }
@@ -136,6 +150,20 @@ impl Fetcher {
         }
         self.send_event(FetcherEventKind::Finished);
         Ok(())
+    }
+
+    fn report_gap(&self, offsets: Range<u64>, mut error: Error) {
+        if let Error::Refused { error, .. } = &mut error {
+            error.message = format!(
+                "retention or a trim has removed offsets {} to {} of {} before they were read; \
+                 reading continues after them",
+                offsets.start,
+                offsets.end - 1,
+                self.partition
+            );
+        }
+        let group_start = (self.start == StartPosition::Committed).then_some(offsets.end);
+        self.send_event(FetcherEventKind::Gap(Gap { error, group_start }));
     }
 
     /// Returns where to resume when the offset `offset` is out of range.
@@ -245,35 +273,5 @@ impl Fetcher {
         let event =
             FetcherEvent { partition: Arc::clone(&self.partition), fetcher_id: self.id, kind };
         self.events.send(event).is_ok()
-    }
-}
-
-/// Formats the warning for an offset reset from `previous` to `current`.
-fn reset_warning(previous: u64, current: u64, error: &Error) -> String {
-    match current.checked_sub(previous).filter(|missed| *missed > 0) {
-        Some(1) => format!("1 record (offset {previous}) was removed before it was read"),
-        Some(missed) => {
-            format!(
-                "{missed} records (offsets {previous}..{current}) were removed before they were read"
-            )
-        }
-        None => format!("resuming at offset {current}: {error}"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn records_that_were_removed_before_they_were_read_are_counted() {
-        let error = Error::Invalid("offset 9 is not in 2..=5".to_owned());
-        assert_eq!(
-            reset_warning(1000, 1500, &error),
-            "500 records (offsets 1000..1500) were removed before they were read"
-        );
-        assert!(reset_warning(7, 8, &error).starts_with("1 record (offset 7) was removed"));
-        let rewound = "resuming at offset 5: offset 9 is not in 2..=5";
-        assert_eq!(reset_warning(9, 5, &error), rewound);
     }
 }

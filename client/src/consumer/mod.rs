@@ -11,8 +11,8 @@
 //! - A position advances past a record only when that record is returned. Regardless of broker
 //!   failures, each record of a partition is returned once and in order, until the partition is
 //!   reassigned to another member.
-//! - Automatic commits cover only records returned by an earlier call, which gives at-least-once
-//!   delivery.
+//! - Automatic commits, including that of `close`, cover only the records that a later poll has
+//!   confirmed, which gives at-least-once delivery.
 //! - Prefetched data takes about [`ConsumerBuilder::prefetch_bytes`], with a minimum of two pages
 //!   of `FETCH_BYTES_MIN` per partition, or else two pages of [`ConsumerBuilder::fetch_bytes`] per
 //!   partition.
@@ -83,7 +83,7 @@ struct Options {
 /// A client that reads records from partitions.
 ///
 /// Dropping the consumer leaves its group in the background and commits nothing. Call
-/// [`Consumer::close`] to commit and wait for the shutdown.
+/// [`Consumer::close`] to commit the confirmed records and wait for the shutdown.
 ///
 /// ```
 /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -137,6 +137,9 @@ pub struct Consumer {
     owner: Option<String>,
     commits: Option<Commits>,
     next_commit_at: Instant,
+    /// The first offset that the last poll has returned from each partition. The application may
+    /// not have processed those records.
+    unconfirmed: Vec<(Arc<TopicPartition>, u64)>,
     listener: Option<Box<dyn OnRebalance>>,
     /// Notifications from the membership task, if the consumer has a subscription.
     membership_events: Option<UnboundedReceiver<MembershipEvent>>,
@@ -198,6 +201,7 @@ impl Consumer {
             owner: None,
             commits,
             next_commit_at: Instant::now(),
+            unconfirmed: Vec::new(),
             listener,
             membership_events: events,
             pending_event: None,
@@ -293,7 +297,8 @@ impl Consumer {
     /// Fails if a partition cannot be read because it was deleted, its data is corrupt, or its
     /// position is out of range and resets are disabled. Call [`seek`](Self::seek) to resume
     /// reading that partition; in a recreated topic, seek to another position than an old offset.
-    /// Also fails if the consumer cannot join or stay in its group.
+    /// Fails once if records were removed before they were read; the next poll continues after
+    /// them. Also fails if the consumer cannot join or stay in its group.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<Record>, Error> {
         let deadline = Instant::now().checked_add(timeout);
         self.poll_until(self.options.records_max, deadline).await
@@ -306,13 +311,18 @@ impl Consumer {
     /// advances past the whole batch. This method is cancel safe.
     ///
     /// # Errors
-    /// Fails if the consumer cannot join or stay in its group.
+    /// Fails if the consumer cannot join or stay in its group, and once if records were removed
+    /// before they were read.
     pub async fn poll_batch(
         &mut self,
         timeout: Duration,
     ) -> Result<Option<(Arc<TopicPartition>, PartitionEvent)>, Error> {
         let until = Instant::now().checked_add(timeout);
-        self.wait_for(until, |buffer| Ok(buffer.take_event())).await
+        let polled = self.wait_for(until, |buffer| Ok(buffer.take_event())).await?;
+        if let Some((at, PartitionEvent::Batch { offsets, .. })) = &polled {
+            self.unconfirmed.push((Arc::clone(at), offsets.start));
+        }
+        Ok(polled)
     }
 
     /// Returns the next record, waiting indefinitely for one to arrive.
@@ -462,26 +472,26 @@ impl Consumer {
     /// Makes a final commit if automatic commits are enabled, waits for all pending commits, leaves
     /// the group, and stops the consumer.
     ///
-    /// With automatic commits, this includes every record of the last poll. If processing them
-    /// failed, call [`close_without_commit`](Self::close_without_commit) instead.
+    /// The records of the last poll are not committed, because their processing may have failed.
+    /// Call [`commit`](Self::commit) first if it has succeeded.
     ///
     /// # Errors
     /// Returns the error of the final commit, if it fails.
-    pub async fn close(self) -> Result<(), Error> {
-        let offsets =
-            if self.options.auto_commit.is_some() { self.dirty_positions() } else { Vec::new() };
-        self.commit_and_close(offsets).await
-    }
-
-    /// Waits for the commits that have already begun and leaves the group, without committing
-    /// anything else.
-    ///
-    /// The group reads the uncommitted records again, including all those of the last poll.
-    ///
-    /// # Errors
-    /// Returns [`Error::Closed`] if the task that sends commits has stopped.
-    pub async fn close_without_commit(self) -> Result<(), Error> {
-        self.commit_and_close(Vec::new()).await
+    pub async fn close(mut self) -> Result<(), Error> {
+        let mut offsets = self.dirty_positions();
+        offsets.retain(|_| self.options.auto_commit.is_some());
+        for (at, first) in &self.unconfirmed {
+            if let Some(commit) = offsets.iter_mut().find(|commit| commit.at == **at) {
+                commit.offset = commit.offset.min(*first);
+            }
+        }
+        let committed = match &self.commits {
+            Some(commits) => commits.commit(offsets).await,
+            None => Ok(()),
+        };
+        self.fetch_buffer = FetchBuffer::default();
+        self.tasks.close(CLOSE_TIMEOUT).await;
+        committed
     }
 
     /// Returns the group, the member and the positions with which a transaction commits the records
@@ -501,16 +511,6 @@ impl Consumer {
         Ok((group, committer, self.topic_ids.bind(self.positions())))
     }
 
-    async fn commit_and_close(mut self, offsets: Vec<Commit>) -> Result<(), Error> {
-        let committed = match &self.commits {
-            Some(commits) => commits.commit(offsets).await,
-            None => Ok(()),
-        };
-        self.fetch_buffer = FetchBuffer::default();
-        self.tasks.close(CLOSE_TIMEOUT).await;
-        committed
-    }
-
     async fn poll_until(
         &mut self,
         records_max: usize,
@@ -519,7 +519,23 @@ impl Consumer {
         let take = |buffer: &mut FetchBuffer| {
             Ok(Some(buffer.take(records_max)?).filter(|records| !records.is_empty()))
         };
-        Ok(self.wait_for(deadline, take).await?.unwrap_or_default())
+        let records = self.wait_for(deadline, take).await?.unwrap_or_default();
+        let firsts = records.chunk_by(|a, b| Arc::ptr_eq(&a.at, &b.at)).filter_map(<[_]>::first);
+        self.unconfirmed.extend(firsts.map(|first| (Arc::clone(&first.at), first.offset)));
+        Ok(records)
+    }
+
+    /// Fails once for each gap. It first commits the end of the gap, so that a program which exits
+    /// at the error continues when it is restarted.
+    async fn report_gap(&mut self) -> Result<(), Error> {
+        let Some((at, gap)) = self.fetch_buffer.first_gap() else { return Ok(()) };
+        if let Some((commits, start)) = self.commits.as_ref().zip(gap.group_start)
+            && let Err(error) = commits.commit(vec![Commit::new((*at).clone(), start)]).await
+        {
+            tracing::warn!(%error, "failed to commit the offset after removed records");
+        }
+        self.fetch_buffer.remove_gap(&at);
+        Err(gap.error)
     }
 
     /// Handles fetcher and membership events until `take` finds something in the buffer, or until
@@ -529,11 +545,13 @@ impl Consumer {
         until: Option<Instant>,
         take: impl Fn(&mut FetchBuffer) -> Result<Option<T>, Error>,
     ) -> Result<Option<T>, Error> {
+        self.unconfirmed.clear();
         loop {
             while let Ok(event) = self.fetcher_events.1.try_recv() {
                 self.fetch_buffer.apply(event);
             }
             self.handle_membership_events().await?;
+            self.report_gap().await?;
             self.auto_commit();
             if let Some(records) = take(&mut self.fetch_buffer)? {
                 return Ok(Some(records));

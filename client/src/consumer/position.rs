@@ -61,9 +61,9 @@ impl StartPosition {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum AutoOffsetReset {
     /// Start at the oldest available record.
-    Earliest,
-    /// Start after the last committed record (Kafka's default).
     #[default]
+    Earliest,
+    /// Start after the last committed record.
     Latest,
     /// Return an error instead of choosing an offset.
     Nowhere,

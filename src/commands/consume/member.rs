@@ -1,10 +1,11 @@
 //! `ottla consume -g`: consumes as a member of a consumer group.
 //!
-//! The offsets of printed records are committed every second and on exit. The member then leaves
-//! the group, so that other members take over its partitions immediately. Records that could not be
-//! printed are not committed.
+//! The offsets of [processed](super::destination) records are committed every second, before their
+//! partitions move to another member, and on exit. The member then leaves the group, so that other
+//! members take over its partitions immediately.
 
 use super::ConsumeArgs;
+use super::destination::Destination;
 use super::end_offsets::DrainEndOffsets;
 use super::printer::RecordPrinter;
 use crate::cli::exit::Exit;
@@ -13,15 +14,17 @@ use crate::cli::output::Output;
 use crate::cli::position::Position;
 use crate::commands::held_back::{self, Watch};
 use crate::commands::topic;
-use client::consumer::{AutoOffsetReset, Delay, Record, StartPosition};
-use client::{Client, Consumer, Isolation};
+use client::consumer::{AutoOffsetReset, Commits, Delay, OnRebalance, Rebalance, Record};
+use client::{Client, Commit, Consumer, Isolation};
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use protocol::{TopicName, TopicPartition};
 use server_core::coordinator::GroupName;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// The interval between offset commits.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,6 +32,50 @@ const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 const RECORDS_MAX: usize = 500;
 /// How long one poll waits for records. The next poll follows immediately.
 const POLL_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// How long a member that must stop waits for the reader of its pipe.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The records that were handed to the destination, and are not committed yet.
+#[derive(Clone)]
+struct Delivered {
+    destination: Destination,
+    /// The offset after the last of them in each partition.
+    offsets: Arc<Mutex<BTreeMap<Arc<TopicPartition>, u64>>>,
+}
+
+impl Delivered {
+    fn add(&self, records: &[Record]) {
+        let lasts = records.chunk_by(|a, b| a.at == b.at).filter_map(<[_]>::last);
+        self.offsets.lock().extend(lasts.map(|last| (Arc::clone(&last.at), last.offset + 1)));
+    }
+
+    /// Returns the offsets to commit, once their records are processed. Returns none if that does
+    /// not happen soon.
+    async fn take_processed(&self) -> Vec<Commit> {
+        let offsets = std::mem::take(&mut *self.offsets.lock());
+        let processed = timeout(RELEASE_TIMEOUT, self.destination.await_processed()).await;
+        let offsets = offsets.into_iter().filter(|_| matches!(processed, Ok(Ok(()))));
+        offsets.map(|(at, offset)| Commit::new((*at).clone(), offset)).collect()
+    }
+}
+
+impl OnRebalance for Delivered {
+    fn rebalance<'a>(
+        &'a mut self,
+        event: &'a Rebalance,
+        commits: &'a Commits,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            match event {
+                // If this fails, the next owner reads the records again.
+                Rebalance::Revoked(_) => drop(commits.commit(self.take_processed().await).await),
+                Rebalance::Lost(_) => self.offsets.lock().clear(),
+                Rebalance::Assigned(_) => {}
+            }
+        })
+    }
+}
 
 /// Prints the records of the member's partitions until the `--num` limit is reached or a signal
 /// arrives.
@@ -49,14 +96,19 @@ pub(super) async fn run(
     let shutdown = shutdown_signal()?;
     tokio::pin!(shutdown);
     let mut remaining = args.num.unwrap_or(u64::MAX);
-    let mut consumer = build_consumer(args, start, group, client)?;
+    let destination = Destination::of(&args.command)?;
+    let delivered = Delivered { destination: destination.clone(), offsets: Arc::default() };
+    let mut consumer = build_consumer(args, start, group, client, delivered.clone())?;
+    let mut next_commit = Instant::now() + COMMIT_INTERVAL;
+    let mut committed = Vec::new();
     // When following, wait for the group indefinitely. With `--no-follow`, the timeout applies.
     let stall_timeout = args.no_follow.then(|| client.timeout());
     let mut is_stalled = false;
     let mut watch = Watch::new();
+    let mut exit = Exit::Done;
     let result = loop {
         if remaining == 0 {
-            break Ok(Exit::Done);
+            break Ok(exit);
         }
         let polled = tokio::select! {
             () = &mut shutdown => break Err(Failure::interrupted()),
@@ -64,12 +116,28 @@ pub(super) async fn run(
         };
         let records = match polled {
             Ok(records) => records,
+            // The consumer continues after records that were removed before it read them.
+            Err(error) if error.is_out_of_range() => {
+                output.warn(error.to_string());
+                exit = Exit::Failed;
+                continue;
+            }
             Err(error) => break Err(error.into()),
         };
         remaining -= u64::try_from(records.len()).unwrap_or(remaining).min(remaining);
-        if let Err(error) = print(&records, &mut printer, output).await {
-            rewind(&mut consumer, &records)?;
+        if let Err(error) = destination.deliver(&records, &mut printer, output).await {
             break Err(error);
+        }
+        delivered.add(&records);
+        if Instant::now() >= next_commit {
+            let result = tokio::select! {
+                () = &mut shutdown => Err(Failure::interrupted()),
+                result = begin_commit(&mut consumer, &destination, &mut committed) => result,
+            };
+            if let Err(failure) = result {
+                break Err(failure);
+            }
+            next_commit = Instant::now() + COMMIT_INTERVAL;
         }
         let delay = consumer.delay();
         if let Some(delay) = delay.as_ref().filter(|delay| has_timed_out(delay, stall_timeout)) {
@@ -81,7 +149,7 @@ pub(super) async fn run(
                 Ok(true) => {
                     held_back::add_causes(client, &mut drained.held).await;
                     held_back::warn(&drained.held, output);
-                    break Ok(Exit::Done);
+                    break Ok(exit);
                 }
                 Ok(false) => {}
                 Err(error) => break Err(error.into()),
@@ -90,11 +158,42 @@ pub(super) async fn run(
             report_held_back(&consumer, &mut watch, output).await;
         }
     };
+    let result = match result {
+        Ok(exit) => tokio::select! {
+            () = &mut shutdown => Err(Failure::interrupted()),
+            result = commit_all(&mut consumer, &destination) => result.map(|()| exit),
+        },
+        Err(failure) => {
+            // The consumer's positions may include records that the destination did not get.
+            consumer.commit_offsets(delivered.take_processed().await).await.ok();
+            Err(failure)
+        }
+    };
     let closed = consumer.close().await.map_err(Failure::from);
-    match (result, closed) {
-        (Ok(_), Err(closed)) => Err(closed),
-        (result, _) => result,
+    result.and_then(|exit| closed.map(|()| exit))
+}
+
+/// Starts to commit the consumer's positions, unless they are still those in `committed`.
+async fn begin_commit(
+    consumer: &mut Consumer,
+    destination: &Destination,
+    committed: &mut Vec<(Arc<TopicPartition>, Option<u64>)>,
+) -> Result<(), Failure> {
+    let partitions = consumer.partitions().into_iter();
+    let positions: Vec<_> =
+        partitions.map(|at| (Arc::clone(&at), consumer.position(&at))).collect();
+    if positions != *committed {
+        destination.await_processed().await?;
+        // A commit that fails is logged, and the next one covers its records.
+        drop(consumer.commit_async().await?);
+        *committed = positions;
     }
+    Ok(())
+}
+
+async fn commit_all(consumer: &mut Consumer, destination: &Destination) -> Result<(), Failure> {
+    destination.await_processed().await?;
+    Ok(consumer.commit().await?)
 }
 
 /// Warns about the transactions that stay open in the member's partitions.
@@ -142,6 +241,7 @@ fn build_consumer(
     start: AutoOffsetReset,
     group: &GroupName,
     client: &Client,
+    listener: Delivered,
 ) -> Result<Consumer, Failure> {
     let limit = args.num.and_then(|num| usize::try_from(num).ok()).unwrap_or(RECORDS_MAX);
     let builder = client
@@ -149,7 +249,8 @@ fn build_consumer(
         .group(group.as_str())
         .client_id("ottla-consume")
         .begin(start)
-        .auto_commit(COMMIT_INTERVAL)
+        .manual_commit()
+        .on_rebalance(listener)
         .records_max(limit.clamp(1, RECORDS_MAX))
         .request_timeout(client.timeout());
     let builder = match (&args.topic_pattern, &args.exclude) {
@@ -171,30 +272,6 @@ async fn poll_records(
         return next.map_or_else(|_elapsed| Ok(Vec::new()), |next| Ok(vec![next?]));
     }
     consumer.poll(POLL_TIMEOUT).await
-}
-
-async fn print(
-    records: &[Record],
-    printer: &mut RecordPrinter,
-    output: &mut Output,
-) -> Result<(), Failure> {
-    for record in records {
-        printer.print(record, output).await?;
-    }
-    // Records count as printed only once they are flushed.
-    Ok(output.flush()?)
-}
-
-/// Seeks back to the first of `records` in each partition, so that they are not committed.
-fn rewind(consumer: &mut Consumer, records: &[Record]) -> Result<(), Failure> {
-    let mut first_offsets: BTreeMap<&Arc<TopicPartition>, u64> = BTreeMap::new();
-    for record in records {
-        first_offsets.entry(&record.at).or_insert(record.offset);
-    }
-    for (partition, first) in first_offsets {
-        consumer.seek(partition, StartPosition::Offset(first))?;
-    }
-    Ok(())
 }
 
 /// Returns a future that resolves on SIGINT or SIGTERM.

@@ -12,6 +12,7 @@
 //! necessary, and the position advances only after a complete page has arrived.
 
 pub(crate) mod decode;
+mod destination;
 mod end_offsets;
 mod member;
 pub(crate) mod printer;
@@ -32,6 +33,7 @@ use printer::{PrintArgs, RecordPrinter};
 use protocol::TopicName;
 use selection::{Selection, Topics};
 use server_core::coordinator::GroupName;
+use std::ffi::OsString;
 
 /// Flags of `ottla consume`.
 #[derive(Debug, Args)]
@@ -52,14 +54,15 @@ Examples:
   ottla consume commits --decode               Avro or Protobuf records as JSON
   ottla consume commits -g billing             as a group member, from the committed offsets
   ottla consume commits -g billing --no-follow the group's unread records, then exit
+  ottla consume commits -g billing -- ./bill   pipe each batch to ./bill, and commit if it succeeds
   ottla consume commits --no-follow --format json | ottla produce copy --input json")]
 #[command(group = ArgGroup::new("source").required(true))]
 pub(crate) struct ConsumeArgs {
     /// The topics to read from
     #[arg(value_name = "TOPIC", value_parser = topic::parse_name, group = "source")]
     topics: Vec<TopicName>,
-    /// Join this consumer group: its members share the partitions, and printed records are
-    /// committed
+    /// Join this consumer group: its members share the partitions, and records are committed once
+    /// the command has succeeded, the file is synced, or the pipe's reader has taken them
     #[arg(long, short, short_alias = 'G', value_name = "GROUP", value_parser = group::parse_name)]
     group: Option<GroupName>,
     /// Read every existing or future topic whose whole name matches
@@ -101,6 +104,10 @@ pub(crate) struct ConsumeArgs {
     /// Exit at the current end of the partitions instead of waiting for new records
     #[arg(long, short = 'e', alias = "exit")]
     no_follow: bool,
+    /// Run this command for each batch of up to 500 records, which it gets on standard input. If it
+    /// fails, the batch is not committed
+    #[arg(last = true, value_name = "COMMAND", requires = "group")]
+    command: Vec<OsString>,
 }
 
 impl ConsumeArgs {

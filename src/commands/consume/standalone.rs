@@ -89,6 +89,7 @@ pub(super) async fn run(
         limit: args.num.unwrap_or(u64::MAX),
         printed: 0,
         is_stalled: false,
+        exit: Exit::Done,
         held: Vec::new(),
         watch: Watch::new(),
         bar: output.spinner_if_redirected("reading"),
@@ -101,7 +102,7 @@ pub(super) async fn run(
         held_back::add_causes(client, &mut reader.held).await;
         held_back::warn(&reader.held, output);
     }
-    Ok(Exit::Done)
+    Ok(reader.exit)
 }
 
 /// Returns an endless stream of topic listings, one per [`DISCOVERY_INTERVAL`].
@@ -164,6 +165,8 @@ struct TopicReader {
     printed: u64,
     /// Whether the fetches of any partition were failing at the last check.
     is_stalled: bool,
+    /// A failure if records were removed before they were read.
+    exit: Exit,
     /// The partitions in which reading ends at an open transaction, without `follows`.
     held: Vec<HeldPartition>,
     watch: Watch,
@@ -391,7 +394,8 @@ impl TopicReader {
         if next >= ends.log_start || self.start == Position::Offset(next) {
             return Err(out_of_range(at, next, ends));
         }
-        output.note(format!(
+        self.exit = Exit::Failed;
+        output.warn(format!(
             "{}: offsets {next}..{} were removed before they were read",
             self.label(at),
             ends.log_start

@@ -102,7 +102,7 @@ fn both_commands_give_up_after_the_timeout_when_the_cluster_is_gone() {
 }
 
 #[test]
-fn consume_skips_trimmed_records_unless_their_offset_was_requested() {
+fn consume_reports_trimmed_records_and_continues_unless_their_offset_was_requested() {
     let demo = Demo::start();
     demo.stdout_of(&["topic", "create", "t"]);
     // The topic is much larger than what the command prefetches while its output is not read.
@@ -113,11 +113,12 @@ fn consume_skips_trimmed_records_unless_their_offset_was_requested() {
     demo.stdout_of(&["topic", "trim", "t", "-p", "0", "--before", "199"]);
     let output = consumer.wait_with_output().unwrap();
     let notes = crate::harness::demo::notes(&output);
-    assert_eq!(output.status.code(), Some(0), "{notes}");
+    assert_eq!(output.status.code(), Some(1), "{notes}");
     let printed = String::from_utf8(output.stdout).unwrap();
     let skipped_from = printed.lines().count() - 1;
-    let expected =
-        format!("partition 0: offsets {skipped_from}..199 were removed before they were read\n");
+    let expected = format!(
+        "warning: partition 0: offsets {skipped_from}..199 were removed before they were read\n"
+    );
     assert_eq!(notes, expected);
     assert!(printed.ends_with(" 199\n"));
 

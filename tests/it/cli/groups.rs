@@ -234,3 +234,43 @@ async fn group_members_survive_a_broker_kill_and_take_over_from_each_other() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_are_committed_only_when_their_reader_has_processed_them() {
+    let cluster = Cluster::start(Options::with_nodes(1)).await;
+    cluster.http(0).create_topic("t", json!({ "partitions": 1 })).await;
+    cluster.produce_until_accepted(0, "t", &numbered_records(1, 0..100)).await;
+    let consume = ["consume", "t", "-g", "g", "--no-follow"];
+
+    // The reader of the pipe ends without reading, after all records were written to it.
+    let mut process = cluster_command(&cluster, &consume).stdout(Stdio::piped()).spawn().unwrap();
+    let pipe = process.stdout.take().unwrap();
+    eventually("the records are in the pipe", async || {
+        (rustix::io::ioctl_fionread(&pipe).unwrap() > 0).then_some(())
+    })
+    .await;
+    drop(pipe);
+    timeout(DEADLINE, process.wait()).await.unwrap().unwrap();
+
+    let failing = [&consume[..], &["--", "sh", "-c", "cat >/dev/null; exit 3"]].concat();
+    assert_eq!(run_with_deadline(&cluster, &failing).await.status.code(), Some(1));
+
+    let copying = [&consume[..], &["--", "cat"]].concat();
+    assert_eq!(stdout_of(&cluster, &copying).await.lines().count(), 100);
+    assert_eq!(stdout_of(&cluster, &consume).await, "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_continues_after_removed_records_and_fails_once() {
+    let cluster = Cluster::start(Options::with_nodes(1)).await;
+    cluster.http(0).create_topic("t", json!({ "partitions": 1 })).await;
+    cluster.produce_until_accepted(0, "t", &numbered_records(1, 0..10)).await;
+    stdout_of(&cluster, &["consume", "t", "-g", "g", "-n", "2"]).await;
+    cluster.http(0).call("POST /v1/topics/t/partitions/0/trim", &json!({ "offset": 7 })).await;
+    let consume = ["consume", "t", "-g", "g", "--no-follow"];
+    let Output { status, stdout, stderr } = run_with_deadline(&cluster, &consume).await;
+    let [stdout, stderr] = [stdout, stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+    assert!(status.code() == Some(1) && stderr.contains("offsets 2 to 6 of t-0"), "{stderr}");
+    assert_eq!(stdout.lines().count(), 3);
+    assert_eq!(stdout_of(&cluster, &consume).await, "");
+}

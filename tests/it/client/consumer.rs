@@ -122,13 +122,15 @@ async fn a_paused_partition_waits_and_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn trimmed_records_are_skipped_or_cause_an_error() {
+async fn trimmed_records_cause_an_error_once_or_until_a_seek() {
     let cluster = cluster_with_values(1, &["a", "b", "c"]).await;
     let client = client::Client::new(&[cluster.address(0).to_string()], DEADLINE);
     client.trim(&TopicName::new("t").unwrap(), PartitionId(0), 2).await.unwrap();
     let mut resetting =
         consumer_builder(&cluster).begin(AutoOffsetReset::Earliest).build().unwrap();
     resetting.assign([(topic_partition("t", 0), StartPosition::Offset(0))]).unwrap();
+    let missed = timeout(DEADLINE, resetting.next()).await.unwrap().unwrap_err();
+    assert!(missed.to_string().contains("offsets 0 to 1 of t-0"), "{missed}");
     assert_eq!(texts(&poll_records(&mut resetting, 1).await), ["c"]);
     let mut strict = consumer_builder(&cluster).begin(AutoOffsetReset::Nowhere).build().unwrap();
     strict.assign([(topic_partition("t", 0), StartPosition::Offset(0))]).unwrap();

@@ -128,9 +128,10 @@ async fn a_later_consumer_resumes_at_the_committed_offset() {
     let mut second = member_builder(&cluster).build().unwrap();
     let redelivered = poll_until(&mut [&mut second], |_, records| records.len() >= 20).await;
     assert_eq!(numbers(&redelivered), (100..120).collect::<Vec<_>>());
-    // Closing with auto-commit enabled commits the records, so they are not redelivered.
-    second.close().await.unwrap();
+    // Closing commits the records that a later poll has confirmed, but not those of that poll.
     produce_keyed_numbers(&cluster, 120..121).await;
+    poll_until(&mut [&mut second], |_, records| !records.is_empty()).await;
+    second.close().await.unwrap();
     let mut third = member_builder(&cluster).build().unwrap();
     let last = poll_until(&mut [&mut third], |_, records| !records.is_empty()).await;
     assert_eq!(numbers(&last), [120]);
