@@ -1,9 +1,65 @@
 //! The canonical form of JSON that is stored as a record key or value: no whitespace between
 //! tokens, and only the required escapes in strings. `"\u00e9"` and `"é"` are therefore the same
 //! key, as are `{"a": 1}` and `{"a":1}`. The order of fields and the digits of numbers are
-//! preserved.
+//! preserved, except that a topic which [sorts keys](sorts_keys) orders the fields of a key.
 
+use serde_json::value::RawValue;
 use std::borrow::Cow;
+use std::collections::BTreeMap;
+use uuid::{Builder, Uuid, Version};
+
+/// The depth below which the fields of a key keep their order. It bounds the recursion.
+const SORTED_DEPTH_MAX: usize = 128;
+
+/// Returns whether the fields of a topic's JSON keys are sorted, so that equal keys meet in one
+/// partition.
+///
+/// A change would move the existing keys of a topic, so this is part of its id, in the version of
+/// the UUID. No setting can reset it, and a copy of the topic inherits it.
+pub fn sorts_keys(topic_id: Uuid) -> bool {
+    topic_id.get_version() == Some(Version::Custom)
+}
+
+/// Returns a random id for a topic.
+pub fn new_topic_id(sorts_keys: bool) -> Uuid {
+    let id = Uuid::new_v4();
+    if sorts_keys { Builder::from_custom_bytes(id.into_bytes()).into_uuid() } else { id }
+}
+
+/// Returns canonical JSON with the fields of each object in the order of their names' code points.
+/// Returns `None` unless `json` is an object or an array.
+pub fn sort_fields(json: &[u8]) -> Option<Vec<u8>> {
+    let json = str::from_utf8(json).ok().filter(|json| json.starts_with(['{', '[']))?;
+    let mut output = Vec::with_capacity(json.len());
+    write_sorted(json, SORTED_DEPTH_MAX, &mut output).ok()?;
+    Some(output)
+}
+
+fn write_sorted(json: &str, depth: usize, output: &mut Vec<u8>) -> serde_json::Result<()> {
+    let (members, [open, close]): (Vec<(Option<String>, &RawValue)>, _) = match json.bytes().next()
+    {
+        Some(b'{') if depth > 0 => {
+            let fields: BTreeMap<String, &RawValue> = serde_json::from_str(json)?;
+            (fields.into_iter().map(|(name, value)| (Some(name), value)).collect(), *b"{}")
+        }
+        Some(b'[') if depth > 0 => {
+            let items: Vec<&RawValue> = serde_json::from_str(json)?;
+            (items.into_iter().map(|item| (None, item)).collect(), *b"[]")
+        }
+        _ => return write(json, output),
+    };
+    output.push(open);
+    for (index, (name, value)) in members.into_iter().enumerate() {
+        output.extend((index > 0).then_some(b','));
+        if let Some(name) = name {
+            serde_json::to_writer(&mut *output, &name)?;
+            output.push(b':');
+        }
+        write_sorted(value.get(), depth - 1, output)?;
+    }
+    output.push(close);
+    Ok(())
+}
 
 /// Returns the canonical form of `json`, which must be valid JSON. Fails if a string contains an
 /// unpaired surrogate.
@@ -102,6 +158,29 @@ mod tests {
         let canonical = String::from_utf8(output).unwrap();
         assert_eq!(canonicalize(json).unwrap(), canonical);
         canonical
+    }
+
+    #[test]
+    fn equal_keys_have_the_same_sorted_form() {
+        for (json, expected) in [
+            (r#"{"b":2,"a":1}"#, Some(r#"{"a":1,"b":2}"#)),
+            (
+                r#"[{"é":1.50,"z":{"y":[],"x":{}}},2]"#,
+                Some(r#"[{"z":{"x":{},"y":[]},"é":1.50},2]"#),
+            ),
+            ("7", None),
+            ("{text", None),
+        ] {
+            assert_eq!(sort_fields(json.as_bytes()).as_deref(), expected.map(str::as_bytes));
+        }
+        let deep = ["[".repeat(10_000), "]".repeat(10_000)].concat();
+        assert_eq!(sort_fields(deep.as_bytes()), Some(deep.into_bytes()));
+    }
+
+    #[test]
+    fn only_the_id_of_a_new_topic_sorts_keys() {
+        assert!(sorts_keys(new_topic_id(true)));
+        assert!(![new_topic_id(false), Uuid::new_v4(), Uuid::nil()].into_iter().any(sorts_keys));
     }
 
     #[test]

@@ -240,6 +240,11 @@ rows! {
     InvalidReceipt     = 400 40010 INVALID_REQUEST final NotAppended;
     /// The name belongs to a consumer group where a queue is needed, or the reverse.
     WrongGroupType     = 409 40910 GROUP_ID_NOT_FOUND final NotAppended;
+    /// A poll or a commit does not say which delivery the member has processed.
+    Unconfirmed        = 400 40011 INVALID_REQUEST final NotAppended;
+    /// Some records of the request were appended, and others failed. `offsets` has the result of
+    /// each, and `retriable` is true if that of every failure is.
+    PartlyAppended     = 500 50005 UNKNOWN_SERVER_ERROR final Unknown;
 }
 
 /// The error for an invalid value, such as a topic name that contains a space.

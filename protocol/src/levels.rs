@@ -14,3 +14,12 @@ pub const FLOOR_VERSION: &str = "0.6.0";
 /// The topic setting `acks.one.policy`. An older version could neither restore a topic that has it,
 /// nor create any topic while it is among the defaults.
 pub const ACKS_ONE_LEVEL: u32 = 8;
+
+/// The archive of idempotency keys, and its topic setting `idempotency.window.ms`.
+pub const KEY_ARCHIVE_LEVEL: u32 = 8;
+
+/// The call that stores the start of added partitions for the groups that read their topic.
+pub const ADDED_STARTS_LEVEL: u32 = 8;
+
+/// Topics whose JSON keys have sorted fields. An older node would store such keys unsorted.
+pub const SORTED_KEYS_LEVEL: u32 = 8;

@@ -30,6 +30,11 @@ pub trait Machine: Send + 'static {
     fn retained_from(&self) -> Option<Offset> {
         None
     }
+    /// Returns the first entry that the machine's owner may still read. The log is not purged
+    /// beyond it.
+    fn first_retained_entry(&self) -> Option<storage::Index> {
+        None
+    }
     /// Returns the offset below which the machine's owner reads records from other storage, or
     /// `None` if it has none. The log is purged up to this offset, while the log start offset stays
     /// where the trims have put it.

@@ -505,6 +505,7 @@ impl Node {
             pending_appends: PendingAppends::default(),
             unfit: Arc::clone(&self.inner.unfit),
             counters: Arc::clone(tally),
+            elected_at: parking_lot::Mutex::new(Instant::now()),
             leadership_logger: Arc::clone(announcer),
             rate_limiters: Arc::clone(paces),
             tasks: tasks.clone(),

@@ -179,6 +179,8 @@ pub(crate) struct ParsedRecord<'a> {
     pub(crate) timestamp: Option<i64>,
     /// The key of the record.
     pub(crate) key: Option<Cow<'a, [u8]>>,
+    /// Whether the key was given as a JSON value other than a string.
+    pub(crate) has_json_key: bool,
     /// The value of the record.
     pub(crate) value: Option<Cow<'a, [u8]>>,
     /// The headers of the record, in order.
@@ -287,6 +289,7 @@ pub(crate) fn parse(line: &[u8]) -> Result<ParsedRecord<'_>, String> {
         partition: line.partition,
         timestamp: line.timestamp.map(|json| parse_timestamp(json.get())).transpose()?,
         key,
+        has_json_key: line.key.is_some_and(|key| !key.get().starts_with('"')),
         value,
         headers: headers.collect::<Result<_, String>>()?,
         key_schema: line.key_schema.map(RawValue::get),

@@ -563,7 +563,7 @@ mod tests {
 
     /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`,
     /// they are detected by the simulation, a test of `raft`, and integration tests.
-    const DETECTED_ELSEWHERE: [Bug; 51] = [
+    const DETECTED_ELSEWHERE: [Bug; 53] = [
         Bug::AbortEndsAtStandIn,
         Bug::HeadersUnverified,
         Bug::CompactionUndone,
@@ -605,6 +605,8 @@ mod tests {
         Bug::CompactPastLso,
         Bug::PendingOffsetsStable,
         Bug::OpenProducerEvicted,
+        Bug::RetentionIgnoresReaders,
+        Bug::ArchiveNotCheckpointed,
         Bug::CopyTakesAborted,
         Bug::CutSplitsTransaction,
         Bug::OffsetsAheadOfOutput,

@@ -118,6 +118,11 @@ impl StateMachine {
         let replica = &self.replica;
         let AppliedState { last, log_start, next_offset, .. } = self.state;
         let offloaded = self.state.machine.lock().offloaded_below();
+        let retained = self.state.machine.lock().first_retained_entry();
+        let retained = retained.map_or(u64::MAX, Index::get);
+        if replica.first_retained.swap(retained, Ordering::AcqRel) < retained {
+            replica.purgeable.notify_one();
+        }
         let mut local_start = self.snapshot_end.max(replica.log.first_offset());
         if planted!(PacksLostUnseen) {
             local_start = self.snapshot_end;

@@ -32,6 +32,9 @@ pub(crate) struct Replica {
     storing_differences: Mutex<()>,
     /// The offset below which records are no longer needed. Written only by the state machine.
     pub(crate) released: AtomicU64,
+    /// The first index that must not be purged, or `u64::MAX`. The state machine writes it before
+    /// the watermark.
+    pub(crate) first_retained: AtomicU64,
     /// The offset below which other storage has the records, or 0. Written only by the state
     /// machine.
     pub(crate) offloaded: AtomicU64,
@@ -95,6 +98,7 @@ impl Replica {
             differences: watch::Sender::default(),
             storing_differences: Mutex::default(),
             released: AtomicU64::new(0),
+            first_retained: AtomicU64::new(u64::MAX),
             installed_marker: Mutex::default(),
             checkpoints: Mutex::default(),
             prototype: Mutex::default(),

@@ -263,6 +263,11 @@ impl Group {
         &self.inner.log
     }
 
+    /// Returns when this replica last became the leader.
+    pub fn elected_at(&self) -> Instant {
+        *self.inner.elected_at.lock()
+    }
+
     /// Seals the active segment, which is then purged if its records are already released.
     pub async fn seal(&self) -> io::Result<()> {
         let log = self.inner.log.clone();

@@ -12,6 +12,7 @@ use openraft::async_runtime::WatchReceiver;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage::{Index, SealedEnd, planted};
 use tokio::time::timeout;
@@ -55,7 +56,9 @@ impl Purger<'_> {
             log_start = log_start.max(log.first_offset());
         }
         let watermark = Watermark { log_start, ..*replica.watermark.borrow() };
-        let ends = log.sealed_ends();
+        let mut ends = log.sealed_ends();
+        let first_retained = replica.first_retained.load(Ordering::Acquire);
+        ends.retain(|end| end.marker.position.index.get() < first_retained);
         let packs = log.packs();
         let state = log.state();
         let first = state.purged.map_or(Index::ZERO, |purged| purged.first_kept());

@@ -84,6 +84,8 @@ pub(crate) struct Inner {
     pub(crate) pending_appends: PendingAppends,
     pub(crate) unfit: Arc<UnfitNodes>,
     pub(crate) counters: Arc<RaftCounters>,
+    /// When this replica last became the leader. It is written before the role.
+    pub(crate) elected_at: parking_lot::Mutex<Instant>,
     pub(crate) leadership_logger: Arc<LeadershipChangeLogger>,
     pub(crate) rate_limiters: Arc<CatchUpRateLimiters>,
     /// The node's task tracker; the node waits for these tasks when it shuts down.

@@ -164,6 +164,9 @@ pub(super) fn apply_event(group: &Inner, event: RoleEvent) {
     let changed = group.role.send_if_modified(|role| {
         previous = *role;
         *role = role.transition(event);
+        if *role != previous && matches!(role, Role::Leading { .. }) {
+            *group.elected_at.lock() = Instant::now();
+        }
         *role != previous
     });
     if !changed {

@@ -68,13 +68,14 @@ pub use cluster::{QUEUE_TOPICS_MAX, REPLICATION_FACTORS};
 pub use cluster::{connections_max, descriptor_limit};
 pub use copies::Copies;
 pub use groups::{
-    AUTO_COMMIT, AUTO_OFFSET_RESET, ClassicError, ClassicSession, CommitOffsets, ConsumerGroups,
-    CurrentGroup, Delivered, Heartbeat, JoinGroup, Joined, NewOffset, OffsetReset, Poll, Polled,
-    PolledPartition, Receipt, ResetOffsets, ResetTo, SeekTo,
+    AT_MOST_ONCE, AUTO_COMMIT, AUTO_OFFSET_RESET, ClassicError, ClassicSession, CommitOffsets,
+    Confirmation, ConsumerGroups, CurrentGroup, Delivered, Gaps, Heartbeat, JoinGroup, Joined,
+    NewOffset, OffsetReset, Poll, Polled, PolledPartition, Receipt, ResetOffsets, ResetTo, SeekTo,
 };
 pub use groups::{FIRST_EPOCH, member_host};
 pub use lag::{ConnectionReads, ReadStarts};
 pub use limits::LimitUse;
+pub use maintenance::{HeldTopic, Holds};
 pub use metrics::Metrics;
 pub use monitor::{EventGap, EventPosition, GapReason, Timeline};
 pub use monitor::{LAG_SERIES_MAX, Monitor, RequestView};
@@ -117,10 +118,14 @@ pub use transactions::{
 };
 
 use maintenance::KeyMemory;
+use protocol::TopicName;
+use protocol::api::TopicSummary;
 use routing::Router;
+use server_core::error::Error;
 use server_core::tasks::Tasks;
 use std::fmt;
 use std::sync::Arc;
+use tokio::time::Instant;
 
 /// A handle to a broker. Clones refer to the same broker.
 #[derive(Clone)]
@@ -141,6 +146,7 @@ struct BrokerComponents {
     repairs: Arc<Repairs>,
     access: Arc<Access>,
     monitor: Arc<Monitor>,
+    holds: Arc<Holds>,
     /// The memory used by the running compaction.
     compaction: KeyMemory,
     /// The maximum number of replicas per broker.
@@ -157,6 +163,26 @@ impl Broker {
     /// Returns the interface for topics, brokers and health.
     pub fn cluster(&self) -> &Cluster {
         &self.components.cluster
+    }
+
+    /// Grows a topic to `count` partitions, with the new ones on the brokers of `assignment` if
+    /// there is one. The groups that read the topic start at their first record.
+    pub async fn add_partitions(
+        &self,
+        requester: Requester<'_>,
+        (name, count): (&TopicName, u32),
+        assignment: Option<ReplicaAssignment>,
+        deadline: Instant,
+    ) -> Result<TopicSummary, Error> {
+        let preparation = self.groups().start_added_partitions(name, count, deadline);
+        self.access()
+            .add_partitions(requester, (name, count), assignment, preparation, deadline)
+            .await
+    }
+
+    /// Returns what keeps records beyond their default retention.
+    pub fn holds(&self) -> &Holds {
+        &self.components.holds
     }
 
     /// Returns the interface for consumer groups.

@@ -50,7 +50,7 @@ struct Description {
 
 impl Limit {
     fn describe(self) -> Description {
-        const GROUPS_REMEDY: &str = "delete unused groups, or lower offset-retention-ms";
+        const GROUPS_REMEDY: &str = "delete unused groups, or set offset-retention-ms";
         let (name, unit, remedy) = match self {
             Self::MetadataBytes => (
                 "metadata_bytes",

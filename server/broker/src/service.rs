@@ -10,12 +10,13 @@ use super::cluster::{
 use super::copies::{CheckClaim, GetMirrors, MirrorSessionHeartbeat};
 use super::groups::{
     BeginPoll, CheckPollDelivery, Commit, CommitForward, CommitReceived, DeleteGroup,
-    DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetOffsetsWithStability,
-    GetPartitionCommits, GetPositions, GetResets, Join, Leave, ListGroups, MemberHeartbeat, Seek,
-    Subscribe,
+    DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetHolds,
+    GetOffsetsWithStability, GetPartitionCommits, GetPositions, GetResets, Join, Leave, ListGroups,
+    MemberHeartbeat, Seek, StartAddedPartitions, Subscribe,
 };
 use super::lag::{GetFirstReads, ShareReadStarts};
 use super::limits::GetLimits;
+use super::maintenance::GetHeldTopics;
 use super::monitor::{GetActivity, GetEventHistory, GetLagHistory, GetSavedSamples, Monitor};
 use super::queues::{
     Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetRecordProgress,
@@ -221,6 +222,9 @@ impl PeerService {
             Seek::KIND => raw.prepare::<Seek>(groups),
             GetPositions::KIND => raw.prepare::<GetPositions>(groups),
             GetPartitionCommits::KIND => raw.prepare::<GetPartitionCommits>(groups),
+            GetHolds::KIND => raw.prepare::<GetHolds>(groups),
+            StartAddedPartitions::KIND => raw.prepare::<StartAddedPartitions>(groups),
+            GetHeldTopics::KIND => raw.prepare::<GetHeldTopics>(&*components.holds),
             ExportOffsets::KIND => raw.prepare::<ExportOffsets>(groups),
             CommitForward::KIND => raw.prepare::<CommitForward>(groups),
             GetHistory::KIND => raw.prepare::<GetHistory>(replicas),

@@ -7,8 +7,8 @@ use super::cluster::{
 use super::copies::Copies;
 use super::groups::ConsumerGroups;
 use super::maintenance::{
-    Balancer, Compactor, KeyMemory, Mover, Reconciler, RetentionEnforcer, Scrubber, count_records,
-    seal_early,
+    Balancer, Compactor, Holds, KeyMemory, Mover, Reconciler, RetentionEnforcer, Scrubber,
+    count_records, seal_early,
 };
 use super::monitor::Monitor;
 use super::queues::Queues;
@@ -290,6 +290,11 @@ impl BrokerComponents {
         );
         Self {
             compaction: KeyMemory::new(replicas.node_memory().budgets.compaction),
+            holds: Arc::new(Holds::new(
+                Arc::clone(&router),
+                Arc::clone(&replicas),
+                Arc::clone(&groups),
+            )),
             tiering,
             repairs,
             schemas: Schemas::new(Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster)),
@@ -354,6 +359,8 @@ impl BrokerComponents {
                 router: router(),
                 replicas: replicas(),
                 cluster: cluster(),
+                transactions: Arc::clone(&self.transactions),
+                holds: Arc::clone(&self.holds),
                 live: live.clone(),
             }
             .run(),
@@ -372,6 +379,7 @@ impl BrokerComponents {
             cluster: cluster(),
             replicas: replicas(),
             repairs: Arc::clone(&self.repairs),
+            holds: Arc::clone(&self.holds),
             memory: self.compaction.clone(),
             stopping: tasks.stopping().clone(),
             live: live.clone(),

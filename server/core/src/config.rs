@@ -298,9 +298,9 @@ pub struct Config {
     #[arg(value_parser = milliseconds, default_value = "50", hide_short_help = true)]
     pub rebalance_delay: Duration,
     /// Time a consumer group retains committed offsets of topics it no longer reads, in
-    /// milliseconds
+    /// milliseconds; 0 keeps them until the group or topic is deleted
     #[arg(long = "offset-retention-ms", env = "OTTLA_OFFSET_RETENTION_MS", value_name = "MS")]
-    #[arg(value_parser = milliseconds, default_value = "604800000", hide_short_help = true)]
+    #[arg(value_parser = milliseconds, default_value = "0", hide_short_help = true)]
     pub offset_retention: Duration,
     /// Longest transaction timeout that a producer may request, in milliseconds
     #[arg(
@@ -466,8 +466,9 @@ impl Config {
     }
 
     fn check_expiration_times(&self) -> Result<(), ConfigError> {
+        let offset_retention = Some(self.offset_retention).filter(|time| !time.is_zero());
         let times = [
-            ("offset-retention-ms", self.offset_retention),
+            ("offset-retention-ms", offset_retention.unwrap_or(Duration::MAX)),
             ("transaction-timeout-max-ms", self.transaction_timeout_max),
             ("transactional-id-expiration-ms", self.transactional_id_expiration),
         ];

@@ -9,10 +9,13 @@ use axum::http::{
     HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version, header,
 };
 use axum::response::IntoResponse;
+use bytes::Bytes;
+use futures::stream;
 use serde::Serialize;
 use server_core::error::{
     Error, ErrorCause, ErrorKind, ErrorProperties, ExpectedProducerState, WriteOutcome,
 };
+use std::convert::Infallible;
 use std::time::Duration;
 use storage::planted;
 
@@ -135,6 +138,25 @@ pub(super) fn with_unknown_outcome(error: Error) -> axum::response::Response {
     response
 }
 
+/// The results of the records of a failed produce request.
+#[derive(Clone)]
+struct RecordResults {
+    /// A JSON object with at least one field.
+    body: Bytes,
+    is_retriable: bool,
+}
+
+/// Responds with an error whose body also has the fields of the JSON object `results`.
+pub(super) fn with_results(
+    error: Error,
+    is_retriable: bool,
+    results: Bytes,
+) -> axum::response::Response {
+    let mut response = error.into_response();
+    response.extensions_mut().insert(RecordResults { body: results, is_retriable });
+    response
+}
+
 /// An error response in the problem details format of RFC 9457.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Problem<'a> {
@@ -185,7 +207,9 @@ impl ErrorRenderContext {
     }
 
     fn render_error(&self, error: &Error, response: &mut axum::response::Response) {
-        let row = error.row();
+        let results = response.extensions_mut().remove::<RecordResults>();
+        let mut row = error.row();
+        row.retriable = results.as_ref().map_or(row.retriable, |it| it.is_retriable);
         let (expected_seq, producer_epoch) = match error.due {
             Some(ExpectedProducerState::Sequence(sequence)) => (Some(sequence), None),
             Some(ExpectedProducerState::Epoch(epoch)) => (None, Some(epoch)),
@@ -221,7 +245,7 @@ impl ErrorRenderContext {
         } else {
             serde_json::to_vec(&body)
         };
-        let rendered = rendered.expect("an error body serializes to JSON");
+        let mut rendered = rendered.expect("an error body serializes to JSON");
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(self.content_type));
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -242,7 +266,17 @@ impl ErrorRenderContext {
         if self.version <= Version::HTTP_11 && leaves_body_unread(error.kind) {
             headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        *response.body_mut() = Body::from(rendered);
+        let Some(RecordResults { body: results, .. }) = results else {
+            *response.body_mut() = Body::from(rendered);
+            return;
+        };
+        // The results hold their memory reservation, so they are not copied into the error's
+        // object.
+        rendered.pop();
+        rendered.push(b',');
+        let pieces = [Bytes::from(rendered), results.slice(1..)];
+        headers.insert(header::CONTENT_LENGTH, pieces.iter().map(Bytes::len).sum::<usize>().into());
+        *response.body_mut() = Body::from_stream(stream::iter(pieces.map(Ok::<_, Infallible>)));
     }
 }
 

@@ -4,7 +4,7 @@
 //! | response | action |
 //! |---|---|
 //! | 200, 202 | count the records as acknowledged |
-//! | 207, outcome `unknown`, timeout, or broken connection | count them as unknown and continue with the next records |
+//! | outcome `unknown`, timeout, or broken connection | count them as unknown and continue with the next records |
 //! | retriable, `not_appended` | retry shortly; the latency includes the retries |
 //! | any other error | fail the run |
 
@@ -210,10 +210,8 @@ impl Producer {
 pub(in crate::bench) fn classify_response(
     response: &BrokerResponse,
 ) -> Result<RequestOutcome, String> {
-    match response.status {
-        200 | 202 => return Ok(RequestOutcome::Acknowledged),
-        207 => return Ok(RequestOutcome::Unknown),
-        _ => {}
+    if matches!(response.status, 200 | 202) {
+        return Ok(RequestOutcome::Acknowledged);
     }
     let status = response.status;
     let error: ErrorBody = serde_json::from_slice(&response.body).map_err(|error| {

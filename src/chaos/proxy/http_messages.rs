@@ -144,7 +144,7 @@ impl Route {
     ) {
         if status.is_redirection() {
             operation.set_outcome(Outcome::NotSent);
-        } else if !status.is_success() {
+        } else if !status.is_success() && !self.has_record_results(body) {
             let entry: Entry = serde_json::from_slice(body).unwrap_or_default();
             let error = Refusal {
                 message: entry.message.unwrap_or_else(|| status.to_string()),
@@ -158,6 +158,12 @@ impl Route {
         } else if self.decode_response(headers, body, operation).is_none() {
             operation.effect = Some(UNDECODED);
         }
+    }
+
+    /// Returns whether the body of an error tells which records were appended.
+    fn has_record_results(&self, body: &[u8]) -> bool {
+        matches!(self, Self::Produce(_) | Self::ProduceV2(_))
+            && serde_json::from_slice(body).is_ok_and(|it: Offsets| !it.offsets.is_empty())
     }
 
     /// Adds the records among whole lines of NDJSON or of server-sent events to `read`.
@@ -174,18 +180,11 @@ impl Route {
     fn decode_request(&self, head: &Parts, body: &Bytes, operation: &mut Operation) -> Option<()> {
         let body = http_records::decompress(&head.headers, body)?;
         match self {
-            Self::Produce(target) => add_native_records(target, head, &body, operation)?,
-            Self::ProduceV2(target) => {
-                operation.records =
-                    http_records::decode(target, &head.headers, &body, Encoding::Json)?;
-            }
+            Self::Produce(target) => add_records(target, head, &body, Encoding::Utf8, operation)?,
+            Self::ProduceV2(target) => add_records(target, head, &body, Encoding::Json, operation)?,
             Self::Transaction => {
-                add_native_records(
-                    &Target { topic: None, partition: None },
-                    head,
-                    &body,
-                    operation,
-                )?;
+                let target = Target { topic: None, partition: None };
+                add_records(&target, head, &body, Encoding::Utf8, operation)?;
                 add_commits(&body, operation);
             }
             Self::CommitOffsets(_) => add_commits(&body, operation),
@@ -227,10 +226,11 @@ pub(super) fn is_line_based(headers: &HeaderMap) -> bool {
     matches!(media_type(headers).as_str(), NDJSON | "text/event-stream")
 }
 
-fn add_native_records(
+fn add_records(
     target: &Target,
     head: &Parts,
     body: &Bytes,
+    plain_json: Encoding,
     write: &mut Operation,
 ) -> Option<()> {
     let headers = &head.headers;
@@ -247,7 +247,7 @@ fn add_native_records(
         Some("none" | "0") => Acks::None,
         _ => Acks::Quorum,
     };
-    write.records = http_records::decode(&target, headers, body, Encoding::Utf8)?;
+    write.records = http_records::decode(&target, headers, body, plain_json)?;
     for (index, record) in write.records.iter_mut().enumerate() {
         record.acks = acks;
         if tokens.iter().any(Option::is_some) {

@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use hyper::HeaderMap;
-use protocol::canonical::canonicalize;
+use protocol::canonical::{canonicalize, sort_fields};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::io::Read;
@@ -142,7 +142,12 @@ impl JsonRecord<'_> {
             return None;
         }
         let key = match self.key {
-            Some(key) => Some(to_bytes(key, self.key_encoding.unwrap_or(encoding))?),
+            Some(key) => {
+                let bytes = to_bytes(key, self.key_encoding.unwrap_or(encoding))?;
+                // Every topic of a test cluster is new, so it sorts the keys of the native format.
+                let is_sorted = encoding == Encoding::Utf8 && !key.get().starts_with('"');
+                Some(is_sorted.then(|| sort_fields(&bytes)).flatten().unwrap_or(bytes))
+            }
             None => None,
         };
         let value = match self.value {

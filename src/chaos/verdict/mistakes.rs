@@ -8,8 +8,7 @@ pub(in crate::chaos) type Mistake = (FindingKind, &'static str);
 pub(super) const RETRY_WITHOUT_KEY: Mistake = (
     FindingKind::Duplicates,
     "Give each request its own Idempotency-Key header, and send the same key and body on every \
-     retry. Use the /v1 routes, because REST Proxy v2 ignores the key: \
-     docs/develop/http.md#retries-and-idempotence",
+     retry: docs/develop/http.md#retries-and-idempotence",
 );
 pub(super) const RETRY_WITH_NEW_KEY: Mistake = (
     FindingKind::Duplicates,
@@ -62,8 +61,8 @@ pub(super) const REUSED_TOKEN: Mistake = (
 );
 pub(super) const UNCONFIRMED_POLL: Mistake = (
     FindingKind::Skipped,
-    "Poll the path in `next` of the last response, or pass its `delivery` in polls and commits, so \
-     that a lost response is repeated: docs/develop/http-consumers.md#redelivery",
+    "Join without at_most_once, and pass the `delivery` of the last response in polls and commits, \
+     so that a lost response is repeated: docs/develop/http-consumers.md#redelivery",
 );
 pub(super) const COMMIT_TOO_FAR: Mistake = (
     FindingKind::Skipped,
@@ -99,7 +98,7 @@ pub(super) const LOST: Mistake =
     (FindingKind::Lost, "This is a bug in Ottla. Please report it with the report's directory.");
 pub(super) const NOT_DEDUPLICATED: Mistake = (
     FindingKind::NotDeduplicated,
-    "This is a bug in Ottla, unless the retry came after its key or producer was evicted: \
+    "This is a bug in Ottla, unless the retry came after the idempotency window: \
      docs/reference/limits.md#records-and-producers",
 );
 pub(in crate::chaos) const CLUSTER_FAILED: Mistake = (

@@ -22,14 +22,16 @@ use std::time::Duration;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Each line is a record. Lines with a key keep their order in the key's partition (chosen by murmur2,
-as in Kafka clients). Lines without a key are distributed round-robin, one batch at a time.
+as in Kafka's Java client; kcat and librdkafka need partitioner=murmur2_random to match). Lines
+without a key are distributed round-robin, one batch at a time.
 A line ends with \\n or \\r\\n, and its bytes are sent unchanged. Input in gzip format is decompressed.
 If the input is JSON that spans several lines, each value or array element is a record.
 
 With --input json, each line is a record as `ottla consume --format json` prints it. The key, value,
 headers and timestamp are preserved, including nulls and binary data. Records without a key that
-came from the same partition go to the same partition. A record that has value_schema.decoded but no
-value is encoded with its schema, and so is a key.
+came from the same partition go to the same partition; with --keep-partitions, all records keep their
+partition. A record that has value_schema.decoded but no value is encoded with its schema, and so is
+a key.
 
 A batch is retried until --timeout expires, and is stored only once. With --acks leader or none,
 duplicates cannot be detected: if the outcome of a batch is unknown, the command reports the affected
@@ -69,6 +71,10 @@ pub(crate) struct ProduceArgs {
     #[arg(long, short, value_name = "P")]
     #[arg(value_parser = position::parse_partition_or_any, allow_negative_numbers = true)]
     pub(super) partition: Option<PartitionChoice>,
+    /// With --input json or rpk, send each record to the partition that it came from, whichever
+    /// partitioner chose that
+    #[arg(long, conflicts_with = "partition")]
+    pub(super) keep_partitions: bool,
     /// Compress batches: none, gzip, snappy, lz4, zstd
     #[arg(long, short = 'z', alias = "compression-codec")]
     #[arg(value_name = "CODEC", default_value = "none")]

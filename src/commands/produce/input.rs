@@ -129,7 +129,14 @@ impl Input {
                 let is_null = nulls.empty_value && value.is_empty() || nulls.is_marker(value);
                 let key = key.filter(|key| !nulls.is_marker(key));
                 let value = (!is_null).then_some(Cow::Borrowed(value));
-                Ok(Some(ParsedRecord { key, value, ..ParsedRecord::default() }))
+                // A string field can have the text of an object, which stays as it is.
+                let has_json_key = match (key_source, key.as_deref()) {
+                    (KeySource::Field(field), Some([b'{' | b'[', ..])) => {
+                        key_json(line, field)?.is_some_and(|json| !json.starts_with('"'))
+                    }
+                    _ => false,
+                };
+                Ok(Some(ParsedRecord { key, has_json_key, value, ..ParsedRecord::default() }))
             }
         }
     }

@@ -14,6 +14,7 @@
 //!   with `--retry-unknown`.
 
 mod args;
+mod destination;
 mod encode;
 mod header;
 mod input;
@@ -31,17 +32,17 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::position::PartitionChoice;
-use crate::cli::record::ParsedRecord;
 use crate::cli::stop::ctrl_c;
 use crate::cli::{clock, program};
 use client::Client;
-use client::producer::{NewRecord, TopicWriter};
+use client::producer::TopicWriter;
+use destination::{Destination, Placement};
 use encode::RecordEncoder;
 use header::Header;
 use input::Input;
 use pending::PendingBatches;
 use protocol::batch::DELIVER_AT_HEADER;
-use protocol::{PartitionId, TopicName};
+use protocol::{TopicName, canonical};
 use read::{Chunk, Framing, Reader, Source, Unit};
 use schedule::Schedule;
 use std::io::ErrorKind;
@@ -105,7 +106,12 @@ pub(crate) async fn run(
         destination: Destination {
             topic: name,
             partitions: writer.partitions(),
-            fixed_partition: fixed,
+            placement: match fixed {
+                Some(partition) => Placement::Fixed(partition),
+                None if args.keep_partitions => Placement::Source,
+                None => Placement::ByKey,
+            },
+            sorts_keys: canonical::sorts_keys(topic.id),
             headers: args.headers,
         },
         writer,
@@ -148,42 +154,6 @@ struct ProduceRunState {
     writer: TopicWriter,
     pending: PendingBatches,
     tally: Tally,
-}
-
-/// The topic that records go to, and the flags that apply to every record.
-struct Destination {
-    topic: TopicName,
-    partitions: u32,
-    /// The partition for all records, if `--partition` was given.
-    fixed_partition: Option<u32>,
-    headers: Vec<Header>,
-}
-
-impl Destination {
-    /// Returns the record to send for a parsed line. `now` is the timestamp for a line that has
-    /// none.
-    fn record<'a>(&'a self, line: &'a ParsedRecord<'_>, now: i64) -> NewRecord<'a> {
-        // Records without a key that came from the same partition stay together, so that they keep
-        // their order.
-        let source = line.partition.filter(|_| line.key.is_none());
-        let partition =
-            self.fixed_partition.or(source.map(|partition| partition % self.partitions));
-        let mut headers = Vec::new();
-        for (name, value) in &line.headers {
-            headers.push((name.as_ref(), value.as_deref()));
-        }
-        for header in &self.headers {
-            headers.push((header.name.as_str(), Some(header.value.as_bytes())));
-        }
-        NewRecord {
-            topic: self.topic.as_str(),
-            partition: partition.map(PartitionId),
-            timestamp: Some(line.timestamp.unwrap_or(now)),
-            key: line.key.as_deref(),
-            value: line.value.as_deref(),
-            headers,
-        }
-    }
 }
 
 /// The reason why reading stopped.
@@ -297,6 +267,13 @@ impl ProduceRunState {
                 let message = format!("{} {number} {}", unit.noun(), failure.message);
                 self.with_progress(Failure { message, ..failure }, unit)
             })?;
+            if let Some(note) = self.destination.prepare(&mut record).map_err(|reason| {
+                let failure =
+                    Failure::new(Exit::Failed, format!("{} {number} {reason}", unit.noun()));
+                self.with_progress(failure, unit)
+            })? {
+                self.tally.add_note(note);
+            }
             let mut record = self.destination.record(&record, now_ms);
             record.headers.retain(|(name, _)| !stale_headers.contains(name));
             if let Some(time) = &deliver_at {
@@ -332,32 +309,6 @@ impl InputStopReason {
             // Drop the hint that all earlier lines were sent, which is no longer true.
             Self::Unreadable(first) => Self::Failed(Failure { hint: None, ..first }.and(failure)),
             Self::Failed(first) => Self::Failed(first.and(failure)),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_partition_flag_wins_and_only_keyless_records_follow_their_source_partition() {
-        for (fixed, key, source, expected) in [
-            (None, None, Some(5), Some(2)),
-            (None, None, Some(1), Some(1)),
-            (None, None, None, None),
-            (None, Some(&b"key"[..]), Some(5), None),
-            (Some(0), Some(b"key"), Some(5), Some(0)),
-        ] {
-            let topic = TopicName::new("t").unwrap();
-            let destination =
-                Destination { topic, partitions: 3, fixed_partition: fixed, headers: Vec::new() };
-            let line = ParsedRecord {
-                key: key.map(Into::into),
-                partition: source,
-                ..ParsedRecord::default()
-            };
-            assert_eq!(destination.record(&line, 0).partition, expected.map(PartitionId));
         }
     }
 }

@@ -31,10 +31,6 @@ pub(super) async fn run(
     };
     output
         .done(&topic, |topic| format!("topic {}: partitions {}", topic.name, topic.partitions))?;
-    output.warn(
-        "a Kafka consumer with auto.offset.reset=latest skips the records that reach a new \
-         partition before it is assigned that partition",
-    );
     super::queues::warn_about_order(args.name.as_str(), client, output).await;
     super::leaders::await_leaders(client, &args.name).await
 }

@@ -114,6 +114,8 @@ bugs! {
     MarkersBeforeDecision = "markers-before-decision" "commit markers are written before the decision is replicated";
     CompleteBeforeMarkers = "complete-before-markers" "a transaction is completed although a marker could not be written";
     TimeoutKeepsEpoch   = "timeout-keeps-epoch"   "a producer keeps its epoch after its transaction has timed out";
+    ArchiveNotCheckpointed = "archive-not-checkpointed" "a checkpoint omits the runs of archived idempotency keys";
+    RetentionIgnoresReaders = "retention-ignores-readers" "default retention removes records that a group or queue needs";
     OpenProducerEvicted = "open-producer-evicted" "a partition evicts the sequence numbers of a producer with an open transaction";
     CompactPastLso      = "compact-past-lso"      "compaction covers the records of open transactions";
     AbortedSupersedes   = "aborted-supersedes"    "compaction lets an aborted record replace a committed one";

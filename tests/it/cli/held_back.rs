@@ -97,7 +97,11 @@ async fn routes_name_the_transaction_that_limits_their_answer() {
     };
     assert_eq!(last_line("").await["held_back"], expected);
     assert_eq!(last_line("&isolation=uncommitted").await.get("held_back"), None);
-    site.call("POST /v1/groups/p/members", json!({ "member_id": "m", "topics": ["t"] })).await;
+    site.call(
+        "POST /v1/groups/p/members",
+        json!({ "member_id": "m", "topics": ["t"], "auto_offset_reset": "latest" }),
+    )
+    .await;
     eventually("an empty poll names the transaction", async || {
         (site.get("/v1/groups/p/members/m/records").await["held_back"] == expected).then_some(())
     })

@@ -11,7 +11,7 @@ impl Site {
         self.run_ok("topic create t -p 1").await;
         self.run_ok("topic create dead -p 1").await;
         self.produce("t", 0, "a=one\n\u{1b}[2J b=two c=three d=four").await;
-        self.run_ok("queue create q -t t --lock 1h --dead-letter-topic dead").await;
+        self.run_ok("queue create q -t t --lock 1h --dead-letter-topic dead -c backoff_ms=0").await;
     }
 
     /// Receives the next record of `q`, which must have this offset, and returns its receipt.
@@ -182,7 +182,7 @@ async fn a_script_schedules_records_and_gives_one_back() {
     let (_dir, dir) = backup_dir();
     let file = format!("{dir}/job");
     std::fs::write(&file, "job\n").unwrap();
-    site.run_ok("topic create t -p 1").await;
+    site.run_ok("topic create t -p 1 -c retention.ms=7d").await;
     site.run_ok("queue create q -t t --lock 1h").await;
     site.run_ok("queue create late -t t --delay 1h").await;
     site.run_failing("queue alter late --delay 8d", 1, "would lose every record").await;

@@ -25,6 +25,7 @@ async fn start_with_declared_queue(nodes: usize, records: &str) -> (Site, Client
     let queue = client.queue("q/50%?");
     let mut spec = QueueSpec::on(["t"]);
     spec.config.lock_ms = Some(3_600_000);
+    spec.config.backoff_ms = Some(0);
     queue.declare(&spec).await.unwrap();
     (site, client, queue)
 }

@@ -2,11 +2,13 @@
 //! processing, and a group that only commits offsets.
 
 use super::Feature;
+use super::consumers::log_start;
 use super::model::Write;
 use super::world::{INPUTS, OUTPUT, World, agree, is_input};
 use super::writers::as_json;
 use rand::RngExt;
 use serde_json::{Value, json};
+use server_core::error::ErrorKind;
 use std::collections::BTreeSet;
 
 pub const COPIER: &str = "copier";
@@ -142,6 +144,9 @@ impl World {
         if status != 200 {
             self.note(format!("the copier's poll fails: {page}"));
             self.copier.member = None;
+            if page["error_code"] == ErrorKind::OffsetOutOfRange.row().code {
+                self.pass_gaps().await;
+            }
             return None;
         }
         for record in page["records"].as_array().unwrap() {
@@ -150,6 +155,17 @@ impl World {
             assert!(write.output.is_none(), "{write:?} of {at:?} is delivered after it was copied");
         }
         (page["partitions"] != json!([])).then_some(Polled { member, page })
+    }
+
+    /// Follows the commits of a poll that has reported removed records. They pass no other record.
+    async fn pass_gaps(&mut self) {
+        let stored = self.source.get(&format!("/v1/groups/{COPIER}/offsets")).await;
+        for row in stored["offsets"].as_array().unwrap() {
+            let (at, offset) = (self.model.locate(row), row["offset"].as_u64().unwrap());
+            let previous = self.model.log(at).offsets.insert(COPIER, offset).unwrap_or(0);
+            let start = log_start(&self.source, at).await;
+            assert!((previous..=previous.max(start)).contains(&offset), "{row} after {previous}");
+        }
     }
 
     /// Commits the output and the offsets of a poll. Returns false if the transaction is refused.

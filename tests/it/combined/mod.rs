@@ -20,6 +20,7 @@ mod copies;
 mod crossings;
 mod damage;
 mod disasters;
+mod keyed;
 mod model;
 mod operations;
 mod queue;
@@ -179,6 +180,7 @@ async fn run_seed(seed: u64, coverage: Coverage) {
     plan.resize_with(STEPS_PER_SEED, || steps.choose_weighted(&mut rng, |it| it.1).unwrap().0);
     plan.shuffle(&mut rng);
     let mut world = World::start(seed, rng, features, coverage).await;
+    world.fill_keyed_topic().await;
     for step in plan {
         Box::pin(world.take(step)).await;
         if world.has(Feature::Damage) {
@@ -285,6 +287,7 @@ impl World {
         if self.has(Feature::Trims) {
             self.trim_partition(ARCHIVE).await;
         }
+        self.relocate_archived_keys().await;
         self.check_sizes().await;
         self.check().await;
         self.read_everything(self.source_subject()).await;

@@ -16,7 +16,7 @@ impl World {
     /// Creates the queues, or adds a recreated topic again. Their locks and delays outlast the run.
     pub async fn declare_queue(&mut self) {
         self.call("PUT topics/dead", json!({ "partitions": 1 })).await;
-        let settings = json!({ "topics": INPUTS, "lock_ms": HOUR_MS, "deliveries_max": 100, "order_by_key": self.has(Feature::OrderByKey), "dead_letter_topic": "dead" });
+        let settings = json!({ "topics": INPUTS, "lock_ms": HOUR_MS, "backoff_ms": 0, "deliveries_max": 100, "order_by_key": self.has(Feature::OrderByKey), "dead_letter_topic": "dead" });
         self.call(&format!("PUT queues/{QUEUE}"), settings).await;
         let settings = json!({ "topics": [ARCHIVE.0], "lock_ms": HOUR_MS });
         self.call(&format!("PUT queues/{ARCHIVE_QUEUE}"), settings).await;

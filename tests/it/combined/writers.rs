@@ -148,6 +148,7 @@ impl World {
 
     /// Repeats an earlier request, whose records may have been compacted or moved since.
     pub async fn repeat_request(&mut self) {
+        self.repeat_archived_request().await;
         let Some(sent) = self.writers.requests.choose(&mut self.rng).cloned() else { return };
         self.note(format!("repeat {} of offset {}", sent.line, sent.offset));
         let node = self.any_node();

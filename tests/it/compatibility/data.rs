@@ -51,8 +51,13 @@ mod written_by_5a6de9b2_at_level_six {
 
 async fn assert_opens_without_loss(release: Release, layout: Layout) {
     let Release { name: release, feature_level, topics } = release;
-    let fixture: Value =
+    let mut fixture: Value =
         serde_json::from_slice(&fs::read(layout.file(release, "json")).unwrap()).unwrap();
+    // The queues have not chosen a back-off, so they follow the default.
+    let queues = fixture["contents"].get_mut("queues").and_then(Value::as_array_mut);
+    for queue in queues.into_iter().flatten() {
+        queue["config"]["backoff_ms"] = 1000.into();
+    }
     let expected = &fixture["contents"];
     let client_state = &fixture["kept"];
     assert_eq!(expected["topics"].as_array().unwrap().len(), topics, "the fixture is complete");

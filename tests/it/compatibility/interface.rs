@@ -18,6 +18,8 @@ type Interface = BTreeMap<String, BTreeSet<String>>;
 const RELEASE: &str = "5a6de9b2";
 /// The depth to which the fields of nested schemas are listed.
 const SCHEMA_DEPTH_MAX: usize = 8;
+/// What was removed on purpose, with an upgrade step in the changelog.
+const REMOVED: &[&str] = &["route DELETE /v1/groups/{}/members/{}: commit"];
 /// The commands whose JSON output is compared.
 const OUTPUTS: &[&str] = &[
     "topic create other",
@@ -64,6 +66,7 @@ async fn everything_that_the_last_release_offered_still_exists() {
         let removed = names.split_whitespace().filter(|name| !current_names.contains(*name));
         missing.extend(removed.map(|name| format!("{subject}: {name}")));
     }
+    missing.retain(|name| !REMOVED.contains(&name.as_str()));
     assert!(missing.is_empty(), "these no longer exist:\n{}", missing.join("\n"));
 }
 

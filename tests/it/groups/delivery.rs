@@ -11,6 +11,7 @@ use reqwest::{Method, RequestBuilder, Response};
 use serde_json::{Value, json};
 use server_broker::{Freshness, JoinGroup};
 use server_core::error::ErrorKind;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use testbed::{Fault, Link};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -140,11 +141,11 @@ async fn a_commit_that_arrives_after_its_retry_was_refused_has_no_effect() {
 struct HttpMember<'a> {
     cluster: &'a Cluster,
     path: String,
-    /// The member's path in the native API.
-    native_path: String,
     accept: &'static str,
     /// The query parameter that makes a poll wait for records.
     wait_query: &'static str,
+    /// The number of the last delivery that the client has received. REST Proxy v2 sends none.
+    delivery: Option<AtomicU64>,
 }
 
 impl<'a> HttpMember<'a> {
@@ -157,8 +158,13 @@ impl<'a> HttpMember<'a> {
         })
         .await;
         let path = format!("{path}/m");
-        let native_path = path.clone();
-        Self { cluster, path, native_path, accept: "application/json", wait_query: "wait_ms=30000" }
+        Self {
+            cluster,
+            path,
+            accept: "application/json",
+            wait_query: "wait_ms=30000",
+            delivery: Some(0.into()),
+        }
     }
 
     async fn v2(cluster: &'a Cluster, name: &str) -> Self {
@@ -169,15 +175,19 @@ impl<'a> HttpMember<'a> {
         let path = format!("/consumers/{name}/instances/i");
         let topics = json!({ "topics": ["t"] });
         send_until_status(&[204], || post(&format!("{path}/subscription"), &topics)).await;
-        let native_path = format!("/v1/groups/{name}/members/i");
         let accept = "application/vnd.kafka.json.v2+json";
-        Self { cluster, path, native_path, accept, wait_query: "timeout=30000" }
+        Self { cluster, path, accept, wait_query: "timeout=30000", delivery: None }
+    }
+
+    fn confirmation(&self) -> String {
+        let number = self.delivery.as_ref().map(|it| it.load(Ordering::Relaxed));
+        number.map(|it| format!("delivery={it}")).unwrap_or_default()
     }
 
     /// Polls through `node` on a new connection, and returns the record values, or `None` if the
     /// poll failed.
     async fn poll(&self, node: usize) -> Option<Vec<Value>> {
-        let path = format!("{}/records", self.path);
+        let path = format!("{}/records?{}", self.path, self.confirmation());
         let response = self
             .cluster
             .client(node)
@@ -191,6 +201,9 @@ impl<'a> HttpMember<'a> {
             return None;
         }
         let body: Value = response.json().await.ok()?;
+        if let Some(delivery) = &self.delivery {
+            delivery.store(body["delivery"].as_u64().unwrap(), Ordering::Relaxed);
+        }
         let records = body.as_array().or_else(|| body["records"].as_array()).unwrap();
         Some(records.iter().map(|record| record["value"].clone()).collect())
     }
@@ -207,8 +220,11 @@ impl<'a> HttpMember<'a> {
     async fn poll_and_disconnect(&self, node: usize) {
         let mut stream = TcpStream::connect(self.cluster.address(node)).await.unwrap();
         let request = format!(
-            "GET {}/records?{} HTTP/1.1\r\nHost: localhost\r\nAccept: {}\r\n\r\n",
-            self.path, self.wait_query, self.accept
+            "GET {}/records?{}&{} HTTP/1.1\r\nHost: localhost\r\nAccept: {}\r\n\r\n",
+            self.path,
+            self.wait_query,
+            self.confirmation(),
+            self.accept
         );
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut prefix = [0; 1000];
@@ -227,8 +243,9 @@ impl<'a> HttpMember<'a> {
     /// Returns the coordinator's Raft term, which is encoded in delivery numbers. This polls, so
     /// call it only when no records are pending.
     async fn term(&self) -> u64 {
-        let path = format!("{}/records", self.native_path);
-        let response = send_until_status(&[200], || self.cluster.client(0).get(&path)).await;
+        let path = format!("{}/records?{}", self.path, self.confirmation());
+        let poll = || self.cluster.client(0).get(&path).header("accept", self.accept);
+        let response = send_until_status(&[200], poll).await;
         header(&response, "delivery").parse::<u64>().unwrap() >> 32
     }
 }

@@ -377,6 +377,7 @@ async fn a_trimmed_offset_resumes_at_log_start_under_any_reset_policy() {
         trimmed.await.unwrap();
         let join = JoinGroup { auto_offset_reset: reset, ..join_request(name, topics(&["t"])) };
         let mut member = Member::join(cluster.broker(0), join).await;
+        await_gap(&mut member).await;
         assert_eq!(polled_values(&member.poll_for(1).await), ["left"]);
         member.leave().await;
     }
@@ -672,7 +673,11 @@ async fn a_member_can_seek_and_resets_its_offset_when_records_are_gone() {
     assert_eq!(seek(SeekTo::Offset(2)).await, [(topic_partition("t", 0), Some(2))]);
     assert_eq!(polled_values(&member.poll_for(1).await), ["c"]);
     assert!(committed(broker, "g").await.is_empty(), "no offset is committed yet");
-    broker.groups().commit_received(&group("g"), &member.id, deadline()).await.unwrap();
+    broker
+        .groups()
+        .commit_delivery(&group("g"), &member.id, member.confirmation(), deadline())
+        .await
+        .unwrap();
     assert_eq!(committed(broker, "g").await[&("t".into(), 0)], Some(3));
     let seeks = vec![(topic_partition("t", 1), SeekTo::Beginning)];
     let error = broker.groups().seek(&group("g"), &member.id, seeks).await.unwrap_err();
@@ -684,6 +689,7 @@ async fn a_member_can_seek_and_resets_its_offset_when_records_are_gone() {
         .await
         .unwrap();
     assert_eq!(seek(SeekTo::Offset(0)).await, [(topic_partition("t", 0), Some(0))]);
+    await_gap(&mut member).await;
     assert_eq!(polled_values(&member.poll_for(1).await), ["c"], "from the log start");
     let strict = JoinGroup {
         auto_offset_reset: OffsetReset::None,
@@ -696,4 +702,13 @@ async fn a_member_can_seek_and_resets_its_offset_when_records_are_gone() {
     .await;
     assert_eq!(error.kind, ErrorKind::OffsetOutOfRange, "{error}");
     cluster.stop().await;
+}
+
+/// Polls until the member is told that records were removed before it read them.
+async fn await_gap(member: &mut Member) {
+    let error = eventually("the poll fails", async || {
+        member.try_poll(Duration::from_millis(100)).await.map(|it| assert!(it.is_empty())).err()
+    })
+    .await;
+    assert_eq!(error.kind, ErrorKind::OffsetOutOfRange, "{error}");
 }

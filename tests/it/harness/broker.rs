@@ -5,8 +5,8 @@ use super::records::batch_of;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use raft::Acks;
 use server_broker::{
-    Broker, CommitOffsets, Heartbeat, JoinGroup, NewOffset, NewTopic, OffsetReset, Poll, Polled,
-    Produce, Receipt,
+    Broker, CommitOffsets, Confirmation, Gaps, Heartbeat, JoinGroup, NewOffset, NewTopic,
+    OffsetReset, Poll, Polled, Produce,
 };
 use server_core::coordinator::{
     Committer, Delivery, GroupName, MemberAssignment, MemberId, Subscription,
@@ -116,18 +116,21 @@ impl Member {
         Self { broker: broker.clone(), group, id: joined.member, received: None }
     }
 
+    pub fn confirmation(&self) -> Confirmation {
+        self.received.map_or(Confirmation::NOTHING, Confirmation::Delivery)
+    }
+
     pub async fn try_poll(&mut self, wait: Duration) -> Result<PolledRecords, Error> {
         let poll = Poll {
             group: self.group.clone(),
             member: self.id.clone(),
             wait,
             bytes_max: 1 << 20,
-            delivered: self.received,
+            confirmation: self.confirmation(),
+            gaps: Gaps::REPORT,
         };
         let delivery = self.broker.groups().poll(poll, decode_poll).await?;
         self.received = Some(delivery.number);
-        // The response cannot be lost in an in-process call, so confirm the delivery immediately.
-        delivery.receipt.inspect(Receipt::received);
         Ok(delivery.answer)
     }
 
@@ -179,7 +182,11 @@ impl Member {
     }
 
     pub async fn leave(&self) {
-        self.broker.groups().leave(&self.group, &self.id, deadline()).await.unwrap();
+        self.broker
+            .groups()
+            .leave(&self.group, &self.id, Confirmation::NOTHING, deadline())
+            .await
+            .unwrap();
     }
 }
 

@@ -9,6 +9,7 @@ use serde_json::Value;
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Returns a builder without the machine's root certificates, which are slow to load.
 pub fn client_builder() -> ClientBuilder {
@@ -159,4 +160,33 @@ pub fn gzip(bytes: impl AsRef<[u8]>) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(bytes.as_ref()).unwrap();
     encoder.finish().unwrap()
+}
+
+/// Polls for a group member, and confirms each response with the next request.
+pub struct Poller {
+    /// The path of the member.
+    pub path: String,
+    delivery: AtomicU64,
+}
+
+impl Poller {
+    pub fn new(path: impl Into<String>) -> Self {
+        Self { path: path.into(), delivery: AtomicU64::new(0) }
+    }
+
+    /// Returns the path of the next poll.
+    pub fn next(&self, query: &str) -> String {
+        format!("{}/records?delivery={}&{query}", self.path, self.delivery())
+    }
+
+    /// Returns the number of the last delivery.
+    pub fn delivery(&self) -> u64 {
+        self.delivery.load(Ordering::Relaxed)
+    }
+
+    pub async fn poll(&self, client: &Client, query: &str) -> Value {
+        let page = client.json(&self.next(query)).await;
+        self.delivery.store(page["delivery"].as_u64().unwrap(), Ordering::Relaxed);
+        page
+    }
 }

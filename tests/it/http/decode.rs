@@ -197,8 +197,7 @@ async fn every_read_path_decodes_records_with_their_schemas() {
         records.iter().map(|it| json!([it["key_schema"], it["value_schema"]])).collect()
     };
 
-    let join =
-        json!({"topics": ["t"], "auto_offset_reset": "earliest", "session_timeout_ms": 300_000});
+    let join = json!({"topics": ["t"], "at_most_once": true, "session_timeout_ms": 300_000});
     let member = node.post("/v1/groups/polls/members", join).await;
     let plain = node.lines("/v1/topics/t/records").await;
     assert_eq!(registry.count(""), 0);

@@ -31,6 +31,11 @@ const TRIGGERED_ELSEWHERE: &[(ErrorKind, &str, &str)] = &[
         "an_authenticated_user_is_authorized_according_to_the_acls",
     ),
     (
+        ErrorKind::Unconfirmed,
+        "tests/it/http/defaults.rs",
+        "a_poll_or_commit_that_confirms_nothing_is_refused_with_the_url_to_use",
+    ),
+    (
         ErrorKind::InvalidTransactionTimeout,
         "tests/it/kafka/transactions/coordinator.rs",
         "invalid_requests_are_rejected_and_change_nothing",
@@ -588,8 +593,11 @@ async fn unavailability_errors(observed: &mut ObservedErrors, mut cluster: Clust
     let records = json!([{ "partition": remote }, { "partition": local_unreplicated }]);
     let request = client.request(Method::POST, "/v1/topics/one/records?timeout_ms=500");
     let response = request.json(&json!({ "records": records })).send().await.unwrap();
-    assert_eq!(response.status(), 207);
+    assert_eq!(response.status(), 500);
     let body: Value = response.json().await.unwrap();
+    let partly = ErrorKind::PartlyAppended;
+    assert!(body["error_code"] == partly.row().code && body["retriable"] == true, "{body}");
+    observed.0.insert(partly.row().code, partly);
     assert_eq!(body["offsets"][1], json!({ "partition": local_unreplicated, "offset": 0 }));
     let rejected = &body["offsets"][0];
     assert_eq!((&rejected["partition"], &rejected["offset"]), (&remote, &Value::Null));

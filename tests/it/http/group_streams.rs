@@ -65,10 +65,13 @@ async fn connections_share_a_group_and_leave_it_when_they_are_closed() {
     let seen = BTreeSet::from([next_record(&mut one).await.1, next_record(&mut two).await.1]);
     assert_eq!(seen, BTreeSet::from(["0".to_owned(), "1".to_owned()]));
 
-    // The client can commit with the stream's member ID.
-    let path = format!("/v1/groups/g/members/{second}/offsets");
-    let response = client.request(Method::POST, &path).send().await.unwrap();
-    assert_eq!(response.status(), StatusCode::NO_CONTENT);
+    // The client can commit with the stream's member ID, if it names the offsets.
+    let member = format!("/v1/groups/g/members/{second}");
+    let unnamed = client.request(Method::POST, &format!("{member}/offsets"));
+    assert_eq!(unnamed.send().await.unwrap().status(), StatusCode::BAD_REQUEST);
+    let partition = client.json(&member).await["assigned"][0]["partition"].take();
+    let offsets = json!({ "offsets": [{ "topic": "t", "partition": partition, "offset": 1 }] });
+    client.call(&format!("POST {member}/offsets"), &offsets).await;
     drop(one);
     eventually("the closed connection's member has left", async || {
         let members = members(&client).await;

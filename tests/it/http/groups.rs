@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 struct Member {
     path: String,
     id: String,
+    poller: http::Poller,
 }
 
 impl Member {
@@ -23,11 +24,11 @@ impl Member {
         let id = body["member_id"].as_str().unwrap().to_owned();
         let path = location.unwrap().to_str().unwrap().to_owned();
         assert_eq!(path, format!("/v1/groups/{group}/members/{id}"));
-        Self { path, id }
+        Self { poller: http::Poller::new(&path), path, id }
     }
 
     async fn poll(&self, client: &Client, query: &str) -> Value {
-        client.json(&format!("{}/records?{query}", self.path)).await
+        self.poller.poll(client, query).await
     }
 
     /// Polls until it has received `count` records, and returns them as (partition, value).
@@ -139,13 +140,12 @@ async fn a_delivery_lost_in_transit_is_redelivered() {
     let first = member.poll(&client, "wait_ms=5000&max_records=4").await;
     assert_eq!(partitions_and_values(&first).len(), 4);
     let delivery = |page: &Value| page["delivery"].as_u64().unwrap();
-    let second =
-        member.poll(&client, &format!("max_records=3&delivery={}", delivery(&first))).await;
+    let after_first = member.poller.next("max_records=9");
+    let second = member.poll(&client, "max_records=3").await;
     assert_eq!(partitions_and_values(&second)[0].1, "4");
     assert_eq!(second["partitions"][0]["next_offset"], 7);
     // Simulate a lost response: the client acknowledges only the first delivery.
-    let redelivered =
-        member.poll(&client, &format!("max_records=9&delivery={}", delivery(&first))).await;
+    let redelivered = client.json(&after_first).await;
     assert_eq!(partitions_and_values(&redelivered)[0].1, "4");
     assert_eq!(partitions_and_values(&redelivered).len(), 6);
     assert!(delivery(&redelivered) > delivery(&second));
@@ -161,7 +161,7 @@ async fn a_delivery_lost_in_transit_is_redelivered() {
         let (status, _) =
             send_json(&client, Method::POST, &format!("{}/positions", member.path), rewind).await;
         assert_eq!(status, 204);
-        let request = client.get(&format!("{}/records?max_records=1", member.path));
+        let request = client.get(&member.poller.next("max_records=1"));
         let response = request.header("accept", accept).send().await.unwrap();
         assert_eq!(header(&response, "content-type"), accept);
         assert_eq!(header(&response, "cache-control"), "no-store");
@@ -185,8 +185,8 @@ async fn offsets_are_committed_by_members_or_by_clients_of_an_empty_group() {
     let offsets = client.json("/v1/groups/g/offsets").await;
     assert_eq!(offsets_by_partition(&offsets), BTreeMap::new(), "nothing was committed");
 
-    // An empty body commits all delivered records.
-    let path = format!("{}/offsets", member.path);
+    // An empty body commits the records up to a delivery.
+    let path = format!("{}/offsets?delivery={}", member.path, member.poller.delivery());
     let response = client.request(Method::POST, &path).send().await.unwrap();
     assert_eq!(response.status(), StatusCode::NO_CONTENT);
     let offsets = client.json("/v1/groups/g/offsets").await;

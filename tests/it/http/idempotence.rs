@@ -226,7 +226,7 @@ async fn retrying_a_partially_failed_request_appends_only_the_rest() {
         )
     };
     let (status, duplicate, result) = produce(5000).await;
-    assert_eq!((status, duplicate), (StatusCode::MULTI_STATUS, false), "{result}");
+    assert_eq!((status, duplicate), (StatusCode::INTERNAL_SERVER_ERROR, false), "{result}");
     assert_eq!(result["offsets"][0], json!({ "partition": local, "offset": 0 }));
     assert_eq!(result["offsets"][1]["outcome"], "unknown", "another attempt may have stored it");
     cluster.start_node(1).await;

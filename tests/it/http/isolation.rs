@@ -2,7 +2,7 @@
 
 use crate::harness::embedded::events::EventReader;
 use crate::harness::embedded::{Client, Cluster, HttpServer, eventually, header};
-use crate::harness::http::{send, values};
+use crate::harness::http::{Poller, send, values};
 use crate::harness::transactions::TransactionalProducer;
 use crate::http::transactions::stable_page;
 use reqwest::Method;
@@ -104,10 +104,18 @@ async fn markers_do_not_end_a_long_poll_and_leave_no_lag() {
     abort_one(&client, &mut producer).await;
 
     // Each request finds only holes, so it cannot return before its wait is over.
-    let member = "/v1/groups/g/members/m/records";
-    for path in [RECORDS, "/v1/topics/t/records", member] {
+    let member = Poller::new("/v1/groups/g/members/m");
+    let read = async |path: &str, query: &str| {
+        if path == member.path {
+            member.poll(&client, query).await
+        } else {
+            client.json(&format!("{path}?{query}")).await
+        }
+    };
+    let paths = [RECORDS, "/v1/topics/t/records", &member.path];
+    for path in paths {
         let started = tokio::time::Instant::now();
-        let page = client.json(&format!("{path}?wait_ms=200")).await;
+        let page = read(path, "wait_ms=200").await;
         assert!(started.elapsed().as_millis() >= 200, "{path}: {page}");
         let position = page.get("partitions").map_or(&page, |partitions| &partitions[0]);
         assert_eq!((&page["records"], &position["next_offset"]), (&json!([]), &json!(2)), "{path}");
@@ -117,14 +125,13 @@ async fn markers_do_not_end_a_long_poll_and_leave_no_lag() {
         (offsets["offsets"][0]["offset"] == end).then_some(())
     };
     eventually("the member has committed past the marker", async || {
-        client.json(member).await;
+        member.poll(&client, "").await;
         has_no_lag("g", 2).await
     })
     .await;
 
     abort_one(&client, &mut producer).await;
-    let paths = [RECORDS, "/v1/topics/t/records", member].map(|it| format!("{it}?wait_ms=30000"));
-    let polls = futures::future::join_all(paths.iter().map(|path| client.json(path)));
+    let polls = futures::future::join_all(paths.map(|path| read(path, "wait_ms=30000")));
     let (pages, ()) = tokio::join!(polls, async {
         abort_one(&client, &mut producer).await;
         producer.produce("t", 0, &["committed"]).await;

@@ -2,7 +2,7 @@
 
 use crate::harness::embedded::events::{EVENTS, EventBlock, EventReader};
 use crate::harness::embedded::{Client, DEADLINE, eventually, header, start_one_node};
-use crate::harness::http::{send, values};
+use crate::harness::http::{Poller, send, values};
 use client::Consumer;
 use client::consumer::StartPosition;
 use serde_json::{Value, json};
@@ -113,7 +113,8 @@ async fn requests_with_offsets_of_the_old_topic_are_refused() {
     let (etag, id) = (header(&head, "etag"), header(&head, "topic-id"));
     let member = json!({ "topics": ["t"], "member_id": "m", "auto_offset_reset": "earliest" });
     client.call("POST /v1/groups/g/members", &member).await;
-    let poll = async || client.json("/v1/groups/g/members/m/records?wait_ms=30000").await;
+    let poller = Poller::new("/v1/groups/g/members/m");
+    let poll = async || poller.poll(&client, "wait_ms=30000").await;
     assert_eq!(poll().await["partitions"][0]["topic_id"], id);
     recreate(&client, 5).await;
     client.call("PUT /v1/queues/q", &json!({ "topics": ["t"] })).await;

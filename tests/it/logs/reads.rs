@@ -2,7 +2,7 @@
 //! advance however little memory they get.
 
 use crate::counted_work::check;
-use crate::harness::http::{metric_value, offsets, send};
+use crate::harness::http::{Poller, metric_value, offsets, send};
 use crate::harness::{Cluster, Options, eventually};
 use crate::kafka::{Connection, FETCH, PRODUCE, fetch_request, produce_request};
 use futures::future::join_all;
@@ -136,13 +136,13 @@ async fn count_group_polls(cluster: &Cluster) -> Value {
     let mut runs = [Vec::new(), Vec::new(), Vec::new()];
     for (group, polls) in runs.iter_mut().enumerate() {
         http.call(&format!("POST /v1/groups/g{group}/members"), &member).await;
-        let path = format!("/v1/groups/g{group}/members/m/records?wait_ms=1000");
+        let poller = Poller::new(format!("/v1/groups/g{group}/members/m"));
         let mut records = 0;
         while records < 24 {
             let poll = async {
                 let before = records;
                 while records == before {
-                    records += offsets(&http.json(&path).await).len() as u64;
+                    records += offsets(&poller.poll(&http, "wait_ms=1000").await).len() as u64;
                 }
                 (records - before) * 500_000
             };

@@ -59,6 +59,7 @@ async fn assert_refused(cluster: &Cluster, worker: &Worker, name: &str, value: &
 #[tokio::test(flavor = "multi_thread")]
 async fn jobs_behind_an_open_transaction_are_not_removed() {
     let (cluster, worker) = start_with_queue(json!({})).await;
+    worker.choose_retention().await;
     let mut producer = TransactionalProducer::start(&cluster, "p").await;
     producer.produce("t", 0, &["open"]).await;
     schedule(&worker).await;

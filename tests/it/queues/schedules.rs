@@ -66,6 +66,7 @@ async fn neither_scheduled_nor_delayed_records_block_a_new_job() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_time_that_cannot_be_kept_is_rejected() {
     let (cluster, worker) = start_with_queue(json!({})).await;
+    worker.choose_retention().await;
     let body = |record: Value| json!({ "records": [record] });
     let in_a_month = json!({ "value": "x", "deliver_at": now_ms() + 30 * DAY_MS });
     for (record, reason) in [
@@ -113,6 +114,7 @@ async fn a_time_that_cannot_be_kept_is_rejected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_delays_all_its_records_from_their_timestamps() {
     let (cluster, worker) = start_with_queue(json!({ "delay_ms": HOUR_MS })).await;
+    worker.choose_retention().await;
     let old = json!({ "value": "old", "timestamp": now_ms() - 2 * HOUR_MS.cast_signed() });
     worker
         .call(
@@ -144,5 +146,16 @@ async fn a_queue_delays_all_its_records_from_their_timestamps() {
         .await;
     worker.call("PATCH queues/q", json!({ "delay_ms": 500 })).await;
     assert_eq!(each(&worker.receive(2).await, "value"), json!(["new", "new"]));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_default_retention_does_not_limit_a_delivery_time() {
+    let (cluster, worker) = start_with_queue(json!({})).await;
+    let in_a_month = json!({ "value": "x", "deliver_at": now_ms() + 30 * DAY_MS });
+    worker.call("POST topics/t/records", json!({ "records": [in_a_month] })).await;
+    let chosen = json!({ "retention.ms": "604800000" });
+    let (status, error) = worker.try_call("PATCH topics/t", json!({ "config": chosen })).await;
+    assert!(status == 409 && error.to_string().contains("scheduled job"), "{error}");
     cluster.stop().await;
 }

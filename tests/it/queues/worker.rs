@@ -28,14 +28,21 @@ pub fn each(records: &[Value], field: &str) -> Value {
 }
 
 impl Worker {
-    /// Creates the topics `t` and `dead`, and the queue, whose locks do not expire.
+    /// Creates the topics `t` and `dead`, and the queue, whose locks do not expire. It has no
+    /// back-off, unless `settings` has one.
     pub async fn create(&self, mut settings: Value) {
         for topic in ["t", "dead"] {
             self.0.create_topic(topic, json!({})).await;
         }
         settings["topics"] = json!(["t"]);
         settings["lock_ms"] = HOUR_MS.into();
+        settings.as_object_mut().unwrap().entry("backoff_ms").or_insert(0.into());
         self.call("PUT queues/q", settings).await;
+    }
+
+    /// Makes the default retention of `t` a limit that waits for no job.
+    pub async fn choose_retention(&self) {
+        self.call("PATCH topics/t/config", json!({ "retention.ms": "604800000" })).await;
     }
 
     /// Sends a request such as `PUT queues/q`, and returns the status and the body of the response.

@@ -404,7 +404,7 @@ async fn a_consumer_group_grants_no_access_to_unauthorized_topics() {
         (format!("POST {v2}/positions"), &json!({"offsets": offsets})),
         (format!("POST {native}/offsets"), &json!({"offsets": offsets})),
         (format!("POST {v2}/offsets"), &json!({"offsets": offsets})),
-        (format!("POST {native}/offsets"), &json!({})),
+        (format!("POST {native}/offsets?delivery=0"), &json!({})),
         (format!("POST {v2}/offsets"), &json!({})),
         (format!("GET {v2}/offsets?partitions=t:0"), &empty),
         ("PUT /v1/groups/g/offsets".into(), &json!({"offsets": offsets})),

@@ -83,29 +83,23 @@ impl Access {
         deleted
     }
 
-    /// Grows a topic as [`Cluster::add_partitions`](crate::Cluster::add_partitions) does.
-    pub async fn add_partitions(
+    /// Grows a topic as
+    /// [`Cluster::add_assigned_partitions`](crate::Cluster::add_assigned_partitions) does, once the
+    /// quota allows it and `preparation` has succeeded.
+    pub(crate) async fn add_partitions(
         &self,
         requester: Requester<'_>,
         (name, count): (&TopicName, u32),
-        deadline: Instant,
-    ) -> Result<TopicSummary, Error> {
-        self.add_assigned_partitions(requester, name, count, None, deadline).await
-    }
-
-    /// Grows a topic as
-    /// [`Cluster::add_assigned_partitions`](crate::Cluster::add_assigned_partitions) does.
-    pub async fn add_assigned_partitions(
-        &self,
-        requester: Requester<'_>,
-        name: &TopicName,
-        count: u32,
         assignment: Option<ReplicaAssignment>,
+        preparation: impl Future<Output = Result<(), Error>>,
         deadline: Instant,
     ) -> Result<TopicSummary, Error> {
         let reservation =
             self.reserve_quota(requester, count.saturating_sub(self.partition_count(name)))?;
-        let grown = self.cluster.add_assigned_partitions(name, count, assignment, deadline).await;
+        let grown = match preparation.await {
+            Ok(()) => self.cluster.add_assigned_partitions(name, count, assignment, deadline).await,
+            Err(error) => Err(error),
+        };
         reservation.settle(&grown, |_grown| true);
         grown
     }

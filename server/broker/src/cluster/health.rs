@@ -171,8 +171,8 @@ fn summarize_lists(health: &HealthReport) -> Vec<(Kind, String)> {
     add(
         Kind::LostEntries,
         health.lost.len(),
-        "replica whose log lost committed entries",
-        "replicas whose logs lost committed entries",
+        "replica whose log has or may have lost committed entries",
+        "replicas whose logs have or may have lost committed entries",
     );
     add(
         Kind::ReplicasDiffer,

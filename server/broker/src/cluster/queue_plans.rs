@@ -148,7 +148,8 @@ pub(super) fn check_delay(
     settings: &Settings,
 ) -> Result<(), Error> {
     let delay_ms = queue.settings.delay_ms;
-    let Some(retention_ms) = settings.retention().ms.filter(|it| delay_ms > 0 && *it <= delay_ms)
+    let Some(retention_ms) =
+        settings.chosen_retention().ms.filter(|it| delay_ms > 0 && *it <= delay_ms)
     else {
         return Ok(());
     };

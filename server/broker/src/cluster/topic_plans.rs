@@ -13,6 +13,8 @@ use crate::planner::creation::{self, NewPartitions};
 use crate::planner::requests::REPLICATION_FACTORS;
 use protocol::TopicName;
 use protocol::api::{CopyState, TopicSummary};
+use protocol::canonical;
+use protocol::levels::SORTED_KEYS_LEVEL;
 use server_core::config::{
     Config, ConfigError, TopicSettings, check_live, plain_value, share_defaults,
 };
@@ -23,7 +25,6 @@ use server_core::metadata::settings::{
 use server_core::metadata::{Command, Image, Origin, Settings, Topic};
 use server_core::registry;
 use std::collections::BTreeMap;
-use uuid::Uuid;
 
 /// The default replication factor, if the cluster has enough brokers.
 const REPLICATION_FACTOR_DEFAULT: u32 = 3;
@@ -166,7 +167,7 @@ pub(super) fn plan_create(
         };
         creation::place(image, snapshot, new)?
     };
-    let id = Uuid::new_v4();
+    let id = canonical::new_topic_id(image.has_level(SORTED_KEYS_LEVEL));
     let created = Created::New(TopicSummary {
         name: new.name.to_string(),
         id,
@@ -204,9 +205,13 @@ pub(super) fn plan_copy(
     let config = Config { new_topic_settings: TopicSettings::default(), ..config.clone() };
     Ok(match plan_create(image, snapshot, &config, new, None)? {
         Plan::Propose {
-            command: Command::CreateTopic { name, id, placed_at, placement, settings },
-            created,
+            command: Command::CreateTopic { name, placed_at, placement, settings, .. },
+            mut created,
         } => {
+            let id = canonical::new_topic_id(canonical::sorts_keys(origin.source_topic));
+            if let Some(Created::New(summary)) = &mut created {
+                summary.id = id;
+            }
             let origin = origin.clone();
             let command = Command::CreateCopy { name, id, placed_at, placement, settings, origin };
             Plan::Propose { command, created }

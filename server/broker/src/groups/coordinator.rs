@@ -338,6 +338,15 @@ impl CoordinatorContext<'_> {
         }
     }
 
+    /// Returns the group whose offsets a command removes although they have not expired.
+    fn evicted_by(&self, command: &Command, retention: Duration, now_ms: i64) -> Option<GroupName> {
+        let Command::Abandon { group, idle_since_ms } = command else { return None };
+        let idle_ms = u128::try_from(now_ms.saturating_sub(*idle_since_ms)).unwrap_or(0);
+        let has_expired = !retention.is_zero() && idle_ms >= retention.as_millis();
+        let has_offsets = |groups: &Groups| groups.offsets(group).is_ok_and(|it| !it.is_empty());
+        (!has_expired && self.coordinator.groups.with_groups(has_offsets)).then(|| group.clone())
+    }
+
     /// Removes the oldest groups that have neither members nor offsets, unless another request has
     /// done so since the count of evictions was `evictions`. Returns whether capacity may have been
     /// freed.
@@ -493,7 +502,18 @@ impl ConsumerGroups {
                         outcome => outcome?,
                     }
                 }
-                context.execute(&command).await
+                let evicted = context.evicted_by(&command, retention, moment.ms);
+                let applied = context.execute(&command).await?;
+                if let Some(group) = evicted.filter(|_| applied == Applied::Done) {
+                    let text = format!(
+                        "group {group} and its offsets were deleted, because it had been idle the \
+                         longest in the nearly full {}",
+                        context.target.name
+                    );
+                    tracing::warn!("{text}");
+                    self.replicas.remote_tier().add_event("group-evicted", text);
+                }
+                Ok::<_, NotServed>(())
             })
             .in_any_order(COMMANDS_IN_FLIGHT_MAX);
         let mut all_succeeded = true;

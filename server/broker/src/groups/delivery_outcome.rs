@@ -1,12 +1,12 @@
-//! Calls that depend on whether a member's last delivery arrived, which only the node that served
-//! the poll knows.
+//! Calls that depend on whether a member has its last delivery.
 
 use super::ConsumerGroups;
 use super::calls::CheckPollDelivery;
+use super::request::Confirmation;
 use crate::routing::{Call, Serve};
 use raft::NodeId;
 use server_core::coordinator::{GroupName, MemberId, Received, Unsettled};
-use server_core::error::Error;
+use server_core::error::{Error, ErrorKind};
 use server_core::metadata::METADATA_GROUP;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -15,13 +15,12 @@ use tokio::time::Instant;
 const DELIVERY_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl ConsumerGroups {
-    /// Makes a call that depends on whether a member's last delivery arrived. The call carries this
-    /// node's receipt. If another node served the last poll, that node is queried and the call is
-    /// repeated.
-    pub(super) async fn call_with_receipt<C, T>(
+    /// Makes a call that settles a member's last delivery. If another node must report on its
+    /// connection, that node is queried and the call is repeated.
+    pub(super) async fn call_with_confirmation<C, T>(
         &self,
-        group: &GroupName,
-        member: &MemberId,
+        (group, member): (&GroupName, &MemberId),
+        confirmation: Confirmation,
         call: impl Fn(Received) -> C,
         deadline: Instant,
     ) -> Result<T, Error>
@@ -29,13 +28,21 @@ impl ConsumerGroups {
         C: Call<Reply = Result<T, Unsettled>>,
         Self: Serve<C>,
     {
-        let mut received = self.receipts.received(group, member).await;
+        let mut received = match confirmation {
+            Confirmation::Delivery(number) => Received::Named(number),
+            Confirmation::Missing => Received::Untold,
+            Confirmation::Connection => self.receipts.received(group, member).await,
+        };
         loop {
             match self.call_coordinator(group, call(received), deadline).await? {
                 Ok(reply) => return Ok(reply),
-                Err(Unsettled { number, by }) => {
+                Err(Unsettled { number, by }) if confirmation == Confirmation::Connection => {
                     let arrived = self.has_arrived(group, member, number, by).await;
                     received = Received::Answer { number, arrived };
+                }
+                Err(Unsettled { .. }) => {
+                    let message = format!("member {member} has not confirmed its last records");
+                    return Err(Error::new(ErrorKind::Unconfirmed, message));
                 }
             }
         }

@@ -312,5 +312,5 @@ impl ConsumerGroups {
 /// Returns whether a commit is a position in the current topic, rather than a negative number or
 /// a position in a deleted topic of the same name.
 pub(super) fn is_current_offset(image: &Image, tp: &TopicPartition, stored: &Committed) -> bool {
-    image.topic(&tp.topic).is_ok_and(|topic| topic.id == stored.topic_id)
+    image.partition(&tp.topic, tp.partition).is_ok_and(|(topic, _)| topic.id == stored.topic_id)
 }

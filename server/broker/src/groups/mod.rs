@@ -6,7 +6,7 @@
 //!   ────────                                   ────────────────────────
 //!   mod: join, commit, …  ──── calls ────────► serve ──► Command ──► its Raft group
 //!   poll: begin, read, end                       │
-//!   receipts: which responses arrived            │
+//!   receipts: which v2 responses arrived         │
 //!   reset, describe: also query partitions     starts: initial offsets of groups
 //!                                              coordinator: the timers of [`Leadership`], which tracks
 //!                                              heartbeats, deliveries and due commands
@@ -26,11 +26,13 @@ mod classic_store;
 mod coordinator;
 mod delivery_outcome;
 mod describe;
+mod gaps;
 mod origin;
 mod partition_commits;
 mod pending;
 mod poll;
 mod progress;
+mod readers;
 mod receipts;
 mod request;
 mod reset;
@@ -52,10 +54,12 @@ pub use origin::member_host;
 pub(super) use partition_commits::GetPartitionCommits;
 pub(super) use pending::TransactionOffsets;
 pub(crate) use progress::GroupProgress;
+pub(super) use readers::{GetHolds, StartAddedPartitions};
 pub use receipts::Receipt;
 pub use request::{
-    AUTO_COMMIT, AUTO_OFFSET_RESET, CommitOffsets, Delivered, Heartbeat, JoinGroup, Joined,
-    NewOffset, OffsetReset, Poll, Polled, PolledPartition, ResetOffsets, ResetTo, SeekTo,
+    AT_MOST_ONCE, AUTO_COMMIT, AUTO_OFFSET_RESET, CommitOffsets, Confirmation, Delivered, Gaps,
+    Heartbeat, JoinGroup, Joined, NewOffset, OffsetReset, Poll, Polled, PolledPartition,
+    ResetOffsets, ResetTo, SeekTo,
 };
 pub(super) use reset_marks::GetResets;
 
@@ -78,7 +82,7 @@ use server_core::coordinator::limits::{REBALANCE_TIMEOUT_MS, SESSION_TIMEOUT_MS}
 use server_core::coordinator::offsets::unset_id;
 use server_core::coordinator::{
     Committed, Committer, Delivery, GroupName, MemberAssignment, MemberId, MemberSpec,
-    OffsetCommit, Received, Subscription, name,
+    OffsetCommit, Subscription, name,
 };
 use server_core::error::{Error, ErrorKind};
 use server_core::partition::FetchFrom;
@@ -195,31 +199,17 @@ impl ConsumerGroups {
         self.call_coordinator(&group, subscribe, deadline).await
     }
 
-    /// Removes a member. With auto-commit, first commits the records that it has received: those in
-    /// responses that arrived, or in deliveries that its polls acknowledged.
+    /// Removes a member. With auto-commit, first commits the records that it has confirmed.
     #[boxed]
     pub async fn leave(
         &self,
         group: &GroupName,
         member: &MemberId,
+        confirmation: Confirmation,
         deadline: Instant,
     ) -> Result<(), Error> {
         let leave = |received| Leave { group: group.clone(), member: member.clone(), received };
-        self.call_with_receipt(group, member, leave, deadline).await
-    }
-
-    /// Removes a member without committing its last delivery, whose records the group then reads
-    /// again.
-    #[boxed]
-    pub async fn leave_without_commit(
-        &self,
-        group: &GroupName,
-        member: &MemberId,
-        deadline: Instant,
-    ) -> Result<(), Error> {
-        let received = Received::NOTHING;
-        let leave = |_| Leave { group: group.clone(), member: member.clone(), received };
-        self.call_with_receipt(group, member, leave, deadline).await
+        self.call_with_confirmation((group, member), confirmation, leave, deadline).await
     }
 
     /// Returns the description of a member.
@@ -240,33 +230,18 @@ impl ConsumerGroups {
     }
 
     /// Commits the offsets that follow the records that a member with `delivery=server` has
-    /// received.
-    #[boxed]
-    pub async fn commit_received(
-        &self,
-        group: &GroupName,
-        member: &MemberId,
-        deadline: Instant,
-    ) -> Result<(), Error> {
-        self.commit_delivery(group, member, None, deadline).await
-    }
-
-    /// Commits as [`Self::commit_received`] does. If the member names the last delivery that it has
-    /// received, a later one is not committed.
+    /// confirmed, and those to which it has sought.
     #[boxed]
     pub async fn commit_delivery(
         &self,
         group: &GroupName,
         member: &MemberId,
-        delivery: Option<u64>,
+        confirmation: Confirmation,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let commit = |reported| CommitReceived {
-            group: group.clone(),
-            member: member.clone(),
-            received: delivery.map_or(reported, Received::Named),
-        };
-        self.call_with_receipt(group, member, commit, deadline).await
+        let commit =
+            |received| CommitReceived { group: group.clone(), member: member.clone(), received };
+        self.call_with_confirmation((group, member), confirmation, commit, deadline).await
     }
 
     /// Returns a group's committed offsets for `partitions` in the given order, or for all

@@ -8,7 +8,6 @@ use protocol::TopicPartition;
 use protocol::api::PlaceView;
 use serde::{Deserialize, Serialize};
 use server_core::error::Error;
-use server_core::fan_out::join_all;
 use server_core::tasks::boxed;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -42,15 +41,9 @@ impl ConsumerGroups {
         deadline: Instant,
     ) -> Result<Vec<Option<Commits>>, Error> {
         self.cluster.check_caught_up()?;
-        let image = self.router.image();
-        let coordinators = image.coordinators();
-        let targets: Vec<_> =
-            coordinators.map(|(name, it)| Target::from_placement(name, it)).collect();
-        let replies = targets.into_iter().map(|target| async move {
-            let call = GetPartitionCommits { at: at.clone(), topic_id };
-            Some(Box::pin(self.router.route(self, &target, call, deadline)).await.ok()?.0)
-        });
-        Ok(join_all(replies).await)
+        let call = GetPartitionCommits { at: at.clone(), topic_id };
+        let replies = self.call_coordinators(call, deadline).await;
+        Ok(replies.into_iter().map(|reply| Some(reply.ok()?.0)).collect())
     }
 }
 

@@ -12,8 +12,7 @@
 //! ```
 //!
 //! Advancing the member does not prove that the response arrived. The next poll settles that (see
-//! [`deliveries`](server_core::coordinator::deliveries)), using this node's
-//! [`receipts`](super::receipts).
+//! [`deliveries`](server_core::coordinator::deliveries)).
 //!
 //! A poll reads committed records. Transaction markers and aborted batches arrive as holes, which
 //! do not end the wait. The member passes them with the next records, or with an empty delivery
@@ -24,17 +23,18 @@
 
 use super::ConsumerGroups;
 use super::calls::{BeginPoll, BeginPollReply, EndPoll, MemberHeartbeat};
-use super::request::{Delivered, OffsetReset, Poll, Polled, PolledPartition};
+use super::request::{Confirmation, Delivered, OffsetReset, Poll, Polled, PolledPartition};
 use crate::read::{CONCURRENT_READS_MAX, Gather, ends_wait, has_records, long_poll};
 use crate::replicas::{Fetch, READ_TIMEOUT, ReadSource};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use protocol::TopicPartition;
 use protocol::api::Isolation;
-use server_core::coordinator::{Advance, Denied, Received};
+use server_core::coordinator::{Advance, Denied};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::Image;
 use server_core::partition::{FetchFrom, Freshness, PartitionFetchResult};
+use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
@@ -51,6 +51,8 @@ struct MemberPollResult {
     reads: Vec<PartitionPollResult>,
     /// The last error from a partition that could not be read.
     error: Option<Error>,
+    /// The offsets that were removed before the member read them.
+    gaps: Vec<(TopicPartition, Range<u64>)>,
 }
 
 impl MemberPollResult {
@@ -85,8 +87,7 @@ impl PartitionPollResult {
 impl ConsumerGroups {
     /// Reads the next records for a member. `render` builds the response from them and returns, for
     /// each partition, the offset up to which it used records. The member advances to exactly those
-    /// offsets if the response arrives. The caller must report that through the receipt, or the
-    /// records are redelivered.
+    /// offsets once it confirms the delivery.
     ///
     /// If partitions are revoked during the poll, the rendered response is discarded and `render`
     /// is called again.
@@ -131,6 +132,9 @@ impl ConsumerGroups {
             let mut read = self.read_available(&started, source, poll.bytes_max).await?;
             // The reads may have waited for memory.
             let deadline = deadline.max(Instant::now() + READ_TIMEOUT);
+            if !read.gaps.is_empty() {
+                Box::pin(self.report_gaps(&poll, std::mem::take(&mut read.gaps), deadline)).await?;
+            }
             if read.is_empty() || (!read.has_records() && Instant::now() < wait_deadline) {
                 let starts: Vec<Advance> =
                     read.reads.iter().filter_map(|read| read.advance_to(read.found.from)).collect();
@@ -187,9 +191,9 @@ impl ConsumerGroups {
                     for (read, next) in read.reads.iter().zip(next_offsets) {
                         self.replicas.record_sent(&read.partition.topic, &read.found, next);
                     }
-                    let receipts = &self.receipts;
-                    let receipt = receipts.issue(&poll.group, &poll.member, number);
-                    return Ok(Delivered { answer: response, number, receipt: Some(receipt) });
+                    let receipt = (poll.confirmation == Confirmation::Connection)
+                        .then(|| self.receipts.issue(&poll.group, &poll.member, number));
+                    return Ok(Delivered { answer: response, number, receipt });
                 }
                 Err(Denied::Revoked) => {}
                 Err(Denied::Overtaken) => {
@@ -211,20 +215,10 @@ impl ConsumerGroups {
     }
 
     async fn begin_poll(&self, poll: &Poll, deadline: Instant) -> Result<BeginPollReply, Error> {
-        let Poll { group, member, delivered, .. } = poll;
+        let Poll { group, member, confirmation, .. } = poll;
         let request =
             |received| BeginPoll { group: group.clone(), member: member.clone(), received };
-        let Some(number) = delivered else {
-            return self.call_with_receipt(group, member, request, deadline).await;
-        };
-        self.call_coordinator(group, request(Received::Named(*number)), deadline).await?.map_err(
-            |unsettled| {
-                Error::new(
-                    ErrorKind::Internal,
-                    format!("{unsettled:?}, although the poll acknowledged delivery {number}"),
-                )
-            },
-        )
+        self.call_with_confirmation((group, member), *confirmation, request, deadline).await
     }
 
     async fn end_poll(
@@ -271,13 +265,17 @@ impl ConsumerGroups {
             })
         };
         let mut gather = Gather::new(&self.replicas.node_memory().reads, bytes_max);
-        let mut reads =
-            MemberPollResult { reads: Vec::with_capacity(positions.len()), error: None };
+        let mut reads = MemberPollResult {
+            reads: Vec::with_capacity(positions.len()),
+            error: None,
+            gaps: Vec::new(),
+        };
 
         while let Some((partition, position, found)) = gather.next(&mut start).await {
             match found {
-                Ok(found) => {
+                Ok((found, gap)) => {
                     gather.add(&found);
+                    reads.gaps.extend(gap.map(|gap| (partition.clone(), gap)));
                     reads.reads.push(PartitionPollResult { partition, position, found });
                 }
                 Err(error) if error.kind == ErrorKind::OffsetOutOfRange => return Err(error),
@@ -298,7 +296,7 @@ impl ConsumerGroups {
     }
 
     /// Reads a partition at the member's position, or according to `reset` if it has no valid
-    /// position.
+    /// position. Also returns the offsets that were removed since that position.
     async fn read_partition(
         &self,
         source: ReadSource,
@@ -306,7 +304,7 @@ impl ConsumerGroups {
         position: Option<u64>,
         reset: OffsetReset,
         bytes_max: usize,
-    ) -> Result<PartitionFetchResult, Error> {
+    ) -> Result<(PartitionFetchResult, Option<Range<u64>>), Error> {
         let fallback = match reset {
             OffsetReset::Earliest => Some(FetchFrom::Earliest),
             OffsetReset::Latest => Some(FetchFrom::Latest),
@@ -331,9 +329,11 @@ impl ConsumerGroups {
                 let is_below_start = error.range.is_some_and(|(start, _)| position < Some(start));
                 let fallback = if is_below_start { FetchFrom::Earliest } else { fallback };
                 tracing::info!(partition = %tp, %error, begin = ?fallback, "resetting a member's out-of-range position");
-                self.replicas.fetch(fetch_request(tp, fallback, bytes_max)).await
+                let found = self.replicas.fetch(fetch_request(tp, fallback, bytes_max)).await?;
+                let gap = position.filter(|_| is_below_start).map(|first| first..found.from);
+                Ok((found, gap))
             }
-            (found, _) => found,
+            (found, _) => Ok((found?, None)),
         }
     }
 

@@ -1,5 +1,5 @@
-//! Tracks whether this node's poll responses reached their clients. Only the node that wrote a
-//! response can know that.
+//! Tracks whether this node's responses to REST Proxy polls reached their clients. That protocol
+//! has no delivery numbers, so the connection is the only evidence, and only this node has it.
 //!
 //! ```text
 //!   in flight ─► written ──► received      the client has sent its next request on the connection

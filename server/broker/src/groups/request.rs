@@ -19,9 +19,9 @@ use std::time::Duration;
 #[serde(rename_all = "lowercase")]
 pub enum OffsetReset {
     /// Start at the log start offset.
+    #[default]
     Earliest,
     /// Start at the end of the log, and read only new records.
-    #[default]
     Latest,
     /// Reject the poll with an error that includes the valid offset range.
     None,
@@ -97,8 +97,16 @@ pub(super) fn starts_at_latest(spec: &MemberSpec) -> bool {
     (spec.delivery == Delivery::Server || has_policy) && reset_policy(spec) == OffsetReset::Latest
 }
 
+/// Returns whether a member has declared that it reads partitions without a committed offset from
+/// their start.
+pub(super) fn starts_at_earliest(spec: &MemberSpec) -> bool {
+    spec.settings.contains_key(AUTO_OFFSET_RESET) && reset_policy(spec) == OffsetReset::Earliest
+}
+
 /// The setting that is `false` for a member that commits manually.
 pub const AUTO_COMMIT: &str = "enable.auto.commit";
+/// The setting that is present for a member whose records are committed before they are sent.
+pub const AT_MOST_ONCE: &str = "at.most.once";
 
 /// The result of a successful join.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -179,9 +187,42 @@ pub struct Poll {
     /// A soft limit on the stored size of the returned batches. No batch is added once it is
     /// reached, but the first batch is always returned.
     pub bytes_max: usize,
-    /// The number of the last delivery that the client received. A later delivery is sent again. If
-    /// `None`, the node that sent the last response decides whether it arrived.
-    pub delivered: Option<u64>,
+    /// What shows that the client has the last delivery.
+    pub confirmation: Confirmation,
+    /// What happens if records were removed before the member read them.
+    pub gaps: Gaps,
+}
+
+/// What shows that a member has processed its last delivery.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Confirmation {
+    /// The client names the last delivery that it has processed. A later one is sent again.
+    Delivery(u64),
+    /// The client names none, so the request is refused while a delivery is unconfirmed.
+    Missing,
+    /// The protocol has no delivery numbers. The node that sent the last response reports whether
+    /// its connection took it.
+    Connection,
+}
+
+impl Confirmation {
+    /// The confirmation of a client that has processed nothing. No delivery has the number 0.
+    pub const NOTHING: Self = Self::Delivery(0);
+}
+
+/// What a poll does if the member's position is below the log start offset.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Gaps {
+    /// It commits the log start offset and fails, so the group learns of the gap once. The offsets
+    /// are those below which the client has the records from an earlier member.
+    Report(BTreeMap<TopicPartition, u64>),
+    /// It continues at the log start offset, as the clients of the REST Proxy expect.
+    Skip,
+}
+
+impl Gaps {
+    /// Reports every gap.
+    pub const REPORT: Self = Self::Report(BTreeMap::new());
 }
 
 /// The records that a poll read for a member.
@@ -205,7 +246,7 @@ pub struct Delivered<T> {
     /// The delivery number, which the next poll may acknowledge.
     pub number: u64,
     /// The handle for reporting whether the response reached the client, or `None` if the response
-    /// delivers nothing.
+    /// delivers nothing or the client confirms it by number.
     pub receipt: Option<Receipt>,
 }
 

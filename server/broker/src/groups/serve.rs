@@ -11,7 +11,7 @@ use super::calls::{
 use super::coordinator::{COALESCE_INTERVAL, CoordinatorContext, now_ms};
 use super::describe::{GroupListingRow, GroupSnapshot};
 use super::pending::unstable_offset;
-use super::request::{AUTO_COMMIT, OffsetReset, reset_policy, starts_at_latest};
+use super::request::{AT_MOST_ONCE, AUTO_COMMIT, OffsetReset, reset_policy, starts_at_latest};
 use crate::routing::{Call, NotServed, Serve, Target};
 use protocol::{TopicName, TopicPartition};
 use raft::Offset;
@@ -19,7 +19,7 @@ use server_core::coordinator::fencing::FencingCommand;
 use server_core::coordinator::{
     Applied, Command, CommitRule, Committed, Committer, Delivery, Denied, Group, GroupName, Groups,
     HeartbeatOutcome as Due, Member, MemberAssignment, MemberId, MemberReader, MemberSpec,
-    OffsetCommit, Offsets, Partitions, Subscription, Unsettled, offsets,
+    OffsetCommit, Offsets, Partitions, Received, Subscription, Unsettled, offsets,
 };
 use server_core::error::{Error, ErrorKind};
 use server_core::stages::{self, Stage};
@@ -624,9 +624,16 @@ impl GroupCallContext<'_> {
         }
         self.check_not_replaced(spec)?;
         let assigned: Partitions = self.members()?.assignment(member)?.assigned;
-        Ok(self.with_reader(term, spec, |reader| {
+        let delivered = self.with_reader(term, spec, |reader| {
             reader.deliveries.deliver(*ticket, advances, &assigned, *by)
-        }))
+        });
+        if let Ok(number) = delivered
+            && spec.settings.contains_key(AT_MOST_ONCE)
+        {
+            self.with_reader(term, spec, |it| it.deliveries.settle(Received::Named(number))).ok();
+            self.store_received(term, spec, CommitRule::Forward).await?;
+        }
+        Ok(delivered)
     }
 
     /// Returns the current IDs of the topics of `partitions`.

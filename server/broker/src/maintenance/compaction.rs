@@ -7,6 +7,7 @@
 //! jobs may in turn be waiting for this node, so the passes that a comparison needs run outside the
 //! jobs.
 
+use super::holds::Holds;
 use super::repack::Repack;
 use super::turns::{KeyMemory, Turn};
 use crate::cluster::Cluster;
@@ -105,6 +106,7 @@ pub(crate) struct Compactor {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) repairs: Arc<Repairs>,
+    pub(crate) holds: Arc<Holds>,
     pub(crate) memory: KeyMemory,
     /// Cancelled when the broker shuts down.
     pub(crate) stopping: CancellationToken,
@@ -318,6 +320,8 @@ impl Compactor {
         let _permit = permits.proposals.acquire().await;
         if compact.goal.tombstones_below > decided.goal().tombstones_below {
             let limit = self.repairs.expiry_limit(group, cleaning.tombstones_kept).await;
+            let limit =
+                self.first_needed_tombstone(group.id()).await.map_or(limit, |it| it.min(limit));
             let Some(limited) = due(decided.expiring_below(limit)) else { return };
             compact = limited;
         }
@@ -333,6 +337,16 @@ impl Compactor {
                 tracing::debug!(partition, ?goal, ?outcome, "compaction not decided");
             }
         }
+    }
+
+    /// Returns the offset from which readers need the tombstones, if the topic waits for them.
+    async fn first_needed_tombstone(&self, group: GroupId) -> Option<Offset> {
+        let image = self.router.image();
+        let (_, _, topic, _) = image.group(group)?;
+        if topic.settings.has_chosen_tombstone_retention() {
+            return None;
+        }
+        Some(self.holds.find(&[group]).await.remove(&group)?.offset)
     }
 
     /// Compacts the local replicas of a topic up to their goals.

@@ -1,20 +1,26 @@
 //! Retention. Periodically, this node checks the partitions that it leads and proposes the trims
 //! that their topics' settings require. Every replica then deletes its own segments.
 //!
-//! A partition with a replica on a low disk is checked every second, by the same rules.
+//! A default `retention.ms` waits for the [holds](super::holds) of readers. A partition with a
+//! replica on a low disk is checked every second, by the same rules. Each check also expires
+//! archived idempotency keys, because they keep entries in the log too.
 
+use super::holds::{HeldTopic, Hold, Holds};
 use crate::cluster::Cluster;
 use crate::replicas::Replicas;
 use crate::routing::Router;
+use crate::transactions::Transactions;
 use futures::StreamExt;
 use futures::stream;
-use raft::{Group, NotAppended, Offset, Outcome, Role};
+use protocol::TopicName;
+use raft::{Group, GroupId, NotAppended, Offset, Outcome, Role};
 use server_core::config::LiveConfig;
 use server_core::retention::{Extent, Retention};
 use server_core::tasks::blocking;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::{SealedEnd, planted};
 use tokio::time::Instant;
 
 /// The maximum delay before the first check after a start.
@@ -25,11 +31,58 @@ const TRIMS_IN_FLIGHT_MAX: usize = 16;
 /// The timeout of a trim. A failed one is repeated at the next check.
 const TRIM_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The maximum number of held offsets that are examined for being only transaction markers and
+/// aborted records.
+const EMPTY_HOLD_OFFSETS_MAX: u64 = 1024;
+
+/// A log in which retention would remove records if no reader needed them.
+struct DueLog {
+    group: Group,
+    topic: TopicName,
+    retention: Retention,
+    chosen: Retention,
+    sealed: Vec<SealedEnd>,
+    active: Option<SealedEnd>,
+    log_start: Offset,
+    high_watermark: Offset,
+    now_ms: i64,
+}
+
+impl DueLog {
+    fn extent(&self) -> Extent<'_> {
+        let Self { active, log_start, high_watermark, .. } = *self;
+        Extent { sealed: &self.sealed, active, log_start, high_watermark }
+    }
+
+    /// Returns the new log start offset, given the first offset that readers need.
+    fn start_for(&self, needed: Offset) -> Offset {
+        let to = self.retention.trim_for_readers(&self.chosen, self.extent(), needed, self.now_ms);
+        to.unwrap_or(self.log_start)
+    }
+
+    fn start_without_readers(&self) -> Offset {
+        self.retention.trim_to(self.extent(), self.now_ms).unwrap_or(self.log_start)
+    }
+
+    fn depends_on_readers(&self) -> bool {
+        self.start_for(Offset::ZERO) < self.start_without_readers()
+    }
+}
+
+/// The result of one check.
+#[derive(Default)]
+struct Checked {
+    trims: Vec<(Group, Offset)>,
+    held: Vec<(GroupId, HeldTopic)>,
+}
+
 /// Trims logs that exceed their retention time or size.
 pub(crate) struct RetentionEnforcer {
     pub(crate) router: Arc<Router>,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) cluster: Arc<Cluster>,
+    pub(crate) transactions: Arc<Transactions>,
+    pub(crate) holds: Arc<Holds>,
     /// The live settings, which include the interval between checks.
     pub(crate) live: LiveConfig,
 }
@@ -45,10 +98,15 @@ impl RetentionEnforcer {
 
     async fn check_periodically(&self) {
         loop {
-            let due = self.due_trims(self.router.node().groups(), |group, error| {
+            let groups = self.router.node().groups();
+            let due = self.due_logs(&groups, |group, error| {
                 tracing::warn!(partition = group.name(), %error, "cannot check retention");
             });
-            self.trim_all(due.await).await;
+            let Checked { trims, held } = self.apply_holds(due.await).await;
+            self.holds.set_held(held);
+            self.trim_all(trims).await;
+            self.maintain_archives(&groups).await;
+            drop(groups);
             self.live.pause(|config| config.retention_check).await;
         }
     }
@@ -59,32 +117,70 @@ impl RetentionEnforcer {
             let mut groups = self.router.node().groups();
             groups.retain(|group| self.replicas.is_on_low_disk(group.id()));
             // The periodic check reports unreadable logs.
-            let due = self.due_trims(groups, |_, _| {}).await;
+            let due = self.due_logs(&groups, |_, _| {}).await;
             // Checks this frequent would otherwise act on a limit that has just been raised.
             let deadline = Instant::now() + TRIM_TIMEOUT;
             if !due.is_empty() && self.replicas.await_current_metadata(deadline).await.is_ok() {
-                let groups = due.into_iter().map(|(group, _)| group).collect();
-                self.trim_all(self.due_trims(groups, |_, _| {}).await).await;
+                let due: Vec<_> = due.into_iter().map(|log| log.group).collect();
+                let due = self.due_logs(&due, |_, _| {}).await;
+                self.trim_all(self.apply_holds(due).await.trims).await;
             }
+            self.maintain_archives(&groups).await;
         }
     }
 
-    async fn due_trims(
-        &self,
-        groups: Vec<Group>,
-        on_error: fn(&Group, &io::Error),
-    ) -> Vec<(Group, Offset)> {
-        let image = self.router.image();
+    async fn maintain_archives(&self, groups: &[Group]) {
+        // No key expires by a clock that may be wrong.
+        let now_ms = if self.cluster.has_compared_clocks() { self.cluster.now_ms() } else { 0 };
+        self.replicas.maintain_archives(groups, now_ms).await;
+        self.transactions.maintain_archives(groups, now_ms).await;
+    }
+
+    async fn due_logs(&self, groups: &[Group], on_error: fn(&Group, &io::Error)) -> Vec<DueLog> {
         let mut due = Vec::new();
         for group in groups {
-            let Some((_, _, topic, _)) = image.group(group.id()) else { continue };
-            let has_queue = image.queues().any(|queue| queue.topics.contains_key(&topic.id));
-            match self.trim_offset(&group, topic.settings.retention(), has_queue).await {
-                Ok(to) => due.extend(to.map(|to| (group, to))),
-                Err(error) => on_error(&group, &error),
+            match self.due_log(group).await {
+                Ok(log) => due.extend(log),
+                Err(error) => on_error(group, &error),
             }
         }
         due
+    }
+
+    async fn apply_holds(&self, due: Vec<DueLog>) -> Checked {
+        let waiting = due.iter().filter(|log| log.depends_on_readers()).map(|log| log.group.id());
+        let holds = self.holds.find(&waiting.collect::<Vec<_>>()).await;
+        let mut checked = Checked::default();
+        for log in due {
+            let hold = holds.get(&log.group.id()).filter(|_| !planted!(RetentionIgnoresReaders));
+            let to = hold.map_or(log.start_without_readers(), |hold| log.start_for(hold.offset));
+            if let Some(hold) = hold
+                && let Some(held) = self.held_topic(&log, to, hold).await
+            {
+                checked.held.push((log.group.id(), held));
+            }
+            if to > log.log_start {
+                checked.trims.push((log.group, to));
+            }
+        }
+        checked
+    }
+
+    /// Describes the expired records that remain from `start` on, unless the holder has read them
+    /// all and only stopped before a transaction marker.
+    async fn held_topic(&self, log: &DueLog, start: Offset, hold: &Hold) -> Option<HeldTopic> {
+        let end = log.start_without_readers();
+        let unread = hold.offset.max(start).get()..end.get();
+        if unread.end.saturating_sub(unread.start) <= EMPTY_HOLD_OFFSETS_MAX {
+            let replica = self.replicas.local_replica(log.group.id())?;
+            if replica.count_records(vec![unread]).await.is_ok_and(|counts| counts == [0]) {
+                return None;
+            }
+        }
+        let is_held =
+            |it: &&SealedEnd| start < it.marker.next_offset && it.marker.next_offset <= end;
+        let bytes = log.sealed.iter().chain(&log.active).filter(is_held).map(|it| it.bytes).sum();
+        Some(HeldTopic { topic: log.topic.clone(), holder: hold.holder.clone(), bytes })
     }
 
     async fn trim_all(&self, due: Vec<(Group, Offset)>) {
@@ -106,16 +202,15 @@ impl RetentionEnforcer {
         }
     }
 
-    /// Returns the new log start offset of a group, if this node leads it and retention requires a
-    /// trim.
-    async fn trim_offset(
-        &self,
-        group: &Group,
-        retention: Retention,
-        has_queue: bool,
-    ) -> io::Result<Option<Offset>> {
-        let ms = retention.ms.filter(|_| self.cluster.has_compared_clocks());
-        let retention = Retention { ms, ..retention };
+    /// Returns the log of a group if this node leads it, and it exceeds its retention.
+    async fn due_log(&self, group: &Group) -> io::Result<Option<DueLog>> {
+        let image = self.router.image();
+        let Some((name, _, topic, _)) = image.group(group.id()) else { return Ok(None) };
+        let has_queue = image.queues().any(|queue| queue.topics.contains_key(&topic.id));
+        let limits = [topic.settings.retention(), topic.settings.chosen_retention()];
+        let has_clock = self.cluster.has_compared_clocks();
+        let [retention, chosen] =
+            limits.map(|it| Retention { ms: it.ms.filter(|_| has_clock), ..it });
         let has_limit = retention.ms.is_some() || retention.bytes.is_some();
         if !has_limit || !matches!(group.role(), Role::Leading { .. }) {
             return Ok(None);
@@ -137,12 +232,17 @@ impl RetentionEnforcer {
         let (sealed, active) = replica.tier().snapshot().extent_with(local_start, &sealed, active);
         // Records that this replica lacks expire only together with a later one that it has.
         let missing = group.missing_records().filter(|_| replica.tier().evicted().is_none());
-        let extent = Extent {
-            sealed: &sealed,
+        let log = DueLog {
+            group: group.clone(),
+            topic: name.clone(),
+            retention,
+            chosen,
+            sealed,
             active,
             log_start: missing.map_or(watermark.log_start, |missing| missing.offsets.end),
             high_watermark: watermark.high_watermark,
+            now_ms: self.cluster.now_ms(),
         };
-        Ok(retention.trim_to(extent, self.cluster.now_ms()))
+        Ok(Some(log).filter(|log| log.start_without_readers() > log.log_start))
     }
 }

@@ -92,7 +92,7 @@ impl Queues {
         let image = self.router.image();
         let topic = image.topic(name)?;
         let planned = self.cluster.settings_after(topic, changes)?;
-        let Retention { ms, bytes } = planned.retention();
+        let Retention { ms, bytes } = planned.chosen_retention();
         let current = &topic.settings;
         // Which jobs these changes remove depends on later writes and evictions.
         let is_unpredictable = (planned.cleaning().is_some() && current.cleaning().is_none())
@@ -100,7 +100,7 @@ impl Queues {
         if is_unpredictable && !self.at_risk_in_topics([name], None).await?.is_none() {
             return Ok(JobsAtRisk::unknown());
         }
-        if !planned.retention().is_stricter_than(&current.retention()) {
+        if !planned.chosen_retention().is_stricter_than(&current.chosen_retention()) {
             return Ok(JobsAtRisk::default());
         }
         let partitions = (0..topic.partition_count()).map(|number| {
@@ -255,7 +255,7 @@ impl Queues {
             return Ok(0);
         }
         let Retention { ms, bytes } =
-            self.router.image().topic(&leader.partition.topic)?.settings.retention();
+            self.router.image().topic(&leader.partition.topic)?.settings.chosen_retention();
         let early = Retention { ms, bytes: bytes.map(|limit| limit / 100 * WARNING_PERCENT) };
         let removals = removals_of(leader, early).await?;
         unread.start = unread.start.max(leader.log.local_start());

@@ -19,7 +19,7 @@
 //! The topic's size limit applies to the batch after compression. Records may shrink many times
 //! over, so with compression a record of any size is tried, in a batch of its own.
 
-use super::normalize::missing_key;
+use super::normalize::{check_timestamp, missing_key, normalize_batch};
 use super::sticky_partitioner::RoundRobinSlot;
 use super::{AppendBatch, Durability, Idempotence, KeyedRequest, Produced, Replicas};
 use crate::routing::Target;
@@ -28,9 +28,9 @@ use protocol::batch::{BatchBuilder, Compression, RecordBatch};
 use protocol::partitioner::{Murmur2, Partitioner};
 use protocol::{PartitionId, TopicName};
 use raft::{Acks, Offset};
-use server_core::error::{Error, ErrorKind};
+use server_core::error::{Error, ErrorKind, WriteOutcome};
 use server_core::metadata::Topic;
-use server_core::metadata::settings::BATCH_BYTES_MAX;
+use server_core::metadata::settings::{BATCH_BYTES_MAX, SchemaValidation};
 use server_core::stages::{self, TRACE_PARENT};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -88,6 +88,8 @@ pub struct Append<'a> {
     /// the cost of a request does not depend on the partition count.
     partitions: Vec<(u32, PartitionAppend)>,
     locations: Vec<RecordLocation>,
+    /// Whether the client built the batches, whose records were therefore not checked one by one.
+    is_prebuilt: bool,
 }
 
 /// The finished batches of a request for one partition.
@@ -181,6 +183,7 @@ impl<'a> Append<'a> {
             now_ms: replicas.now_ms(),
             partitions: Vec::new(),
             locations: Vec::new(),
+            is_prebuilt: false,
         })
     }
 
@@ -223,6 +226,12 @@ impl<'a> Append<'a> {
     /// the leaders, who know that, then check them.
     fn is_retry(&self) -> bool {
         self.keyed.as_ref().is_some_and(|request| request.is_retry)
+    }
+
+    /// Returns whether the records may be stored already. Only their leaders know that, so no other
+    /// node may refuse them.
+    fn may_be_stored(&self) -> bool {
+        self.is_retry() || (self.keyed.is_none() && self.idempotence != Idempotence::None)
     }
 
     fn batch_bytes_max(&self) -> usize {
@@ -275,6 +284,9 @@ impl<'a> Append<'a> {
         }
         if self.topic.settings.cleaning().is_some() && record.key.is_none() && !self.is_retry() {
             return Err(missing_key(self.name.as_str(), self.locations.len()));
+        }
+        if let Some(timestamp) = record.timestamp.filter(|_| !self.may_be_stored()) {
+            check_timestamp(self.name.as_str(), timestamp, &self.topic.settings, self.now_ms)?;
         }
         let partition = self.choose_partition(record)?;
         let trace = self.trace.clone();
@@ -354,6 +366,7 @@ impl<'a> Append<'a> {
             self.locations.push(RecordLocation { partition, batch: number, delta: 0 });
         }
         partition_entry(&mut self.partitions, partition).sealed = batches;
+        self.is_prebuilt = true;
         Ok(())
     }
 
@@ -376,6 +389,10 @@ impl<'a> Append<'a> {
             topic's max.message.bytes";
             return Err(Error::new(ErrorKind::RecordTooLarge, message));
         }
+        let is_split = partitions.iter().map(|it| it.batches.len()).sum::<usize>() > 1;
+        if is_split && !self.may_be_stored() {
+            Box::pin(self.check_batches(&partitions, options.deadline)).await?;
+        }
         let keyed = self.keyed.as_ref();
         if let Some(request) = keyed
             && let Some(elsewhere) = partitions.iter().find(|it| !request.is_home(&it.target))
@@ -394,6 +411,30 @@ impl<'a> Append<'a> {
             },
         );
         Ok(AppendResult { partitions: join_all(appends).await, locations, bytes })
+    }
+
+    /// Applies the leaders' checks to all batches, so that an invalid record stores nothing.
+    async fn check_batches(
+        &self,
+        partitions: &[PartitionBatches],
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let Self { replicas, topic, .. } = self;
+        for PartitionBatches { target, batches, .. } in partitions {
+            for batch in batches {
+                if self.is_prebuilt {
+                    normalize_batch(&target.name, batch.clone(), &topic.settings, self.now_ms)
+                        .await?;
+                }
+                if replicas.may_be_scheduled(topic, batch) {
+                    replicas.check_delivery_times(&target.name, topic, batch.clone()).await?;
+                }
+                if topic.settings.schema_validation() != SchemaValidation::default() {
+                    replicas.check_schema_ids(target, batch, deadline).await?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Finishes the batches without sending them.
@@ -577,6 +618,24 @@ impl AppendResult {
         results
             .all(|outcome| outcome.as_ref().err().is_some_and(|error| error.kind == first.kind))
             .then_some(first)
+    }
+
+    /// Returns the error of a request in which a batch has failed, and whether sending the request
+    /// again can complete it.
+    pub fn failure(&self) -> Option<(Error, bool)> {
+        let errors = || self.results().filter_map(|result| result.as_ref().err());
+        // The status must not claim that nothing was appended if something may have been.
+        let worst = errors()
+            .min_by_key(|it| (it.row().outcome != WriteOutcome::Unknown, it.row().retriable))?;
+        let is_retriable = errors().all(|error| error.row().retriable);
+        if self.produced().next().is_none() {
+            return Some((worst.clone(), is_retriable));
+        }
+        let failed = self.locations.iter().filter(|it| self.result_at(**it).is_err()).count();
+        let total = self.locations.len();
+        let message =
+            format!("{failed} of {total} records failed, and the others were appended: {worst}");
+        Some((Error::new(ErrorKind::PartlyAppended, message), is_retriable))
     }
 
     /// Returns whether every batch was a duplicate.

@@ -242,7 +242,9 @@ impl Replicas {
         let ends =
             self.serve(target, GetTail { freshness: Freshness::Linearizable }, deadline).await?;
         let replicated = self.replicated(target.group).ok_or_else(NotServed::no_leader)?;
-        match replicated.producers.earlier_attempt(&sequenced) {
+        let _recalled =
+            self.prepare_archive(target, &replicated.producers, &sequenced, deadline).await?;
+        match replicated.producers.earlier_attempt(&sequenced).map_err(Error::from)? {
             None => Err(rejection.into()),
             Some(EarlierAttempt::InFlight) => {
                 Err(outcome_unknown(target, "an earlier attempt is not committed yet").into())
@@ -267,8 +269,9 @@ impl Replicas {
         let producers = &replicated.producers;
         let is_in_order = submitter.is_in_order();
         if is_in_order {
-            self.check_first_batch(target, producers, &batch)?;
+            self.check_first_batch(target, partition, producers, &batch)?;
         }
+        let _recalled = self.prepare_archive(target, producers, &batch, append.deadline).await?;
         let started = if let Some(enlistment) = enlistment {
             let started =
                 partition.start_transactional(append, batch, producers, submitter, *enlistment);
@@ -286,7 +289,7 @@ impl Replicas {
         // again in a new epoch, which duplicates those that were committed.
         if let Started::Finished(Receipt::Refused(SequenceRejection::Gap { due })) = started
             && is_in_order
-            && producers.may_fill_gap()
+            && producers.may_fill_gap(partition.raft_group().elected_at())
         {
             let message =
                 format!("{}: sequence {due} of this producer has not arrived yet", target.name);
@@ -300,13 +303,18 @@ impl Replicas {
     fn check_first_batch(
         &self,
         target: &Target,
+        partition: &Partition,
         producers: &ProducerStateManager,
         batch: &Sequenced,
     ) -> Result<(), Error> {
         if batch.first != 0
             && let Some((leader, term)) = self.router.leader_of(target.group)
             && leader == self.router.id()
-            && producers.may_overtake_first_batch(Term::new(term), batch)
+            && producers.may_overtake_first_batch(
+                Term::new(term),
+                partition.raft_group().elected_at(),
+                batch,
+            )
         {
             let message = format!(
                 "{}: the leader has changed and sequence 0 of this producer has not arrived yet",

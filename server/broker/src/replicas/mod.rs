@@ -75,6 +75,7 @@ pub(super) use copy::CopyBatches;
 pub(super) use counts::{CountRecords, Counted, SkipRecords};
 pub(super) use damaged_reads::ReadForLeader;
 pub(super) use disk_topics::DiskTopics;
+pub(crate) use disk_topics::format_size;
 pub(super) use disks::describe_disk;
 pub(super) use follower_leases::ConfirmFollower;
 pub(super) use held_back::GetHeldBack;

@@ -128,6 +128,21 @@ pub(super) async fn validate_copies(
     validated.await?
 }
 
+/// Checks the timestamp of a record against the settings of the topic `name`.
+pub(super) fn check_timestamp(
+    name: &str,
+    timestamp: i64,
+    settings: &Settings,
+    now_ms: i64,
+) -> Result<(), Error> {
+    let bounds = settings.timestamp_bounds();
+    if settings.timestamp_type() == TimestampType::LogAppendTime || bounds.allow(timestamp, now_ms)
+    {
+        return Ok(());
+    }
+    Err(timestamp_out_of_range(name, timestamp, bounds))
+}
+
 /// Checks a batch against the topic's settings, and returns it as it will be appended to partition
 /// `name`.
 pub(super) async fn normalize_batch(
@@ -175,7 +190,7 @@ impl Replicas {
 
     fn delivery_time_bounds(&self, topic: Option<&Topic>) -> DeliveryTimeBounds {
         let queued = topic.filter(|topic| self.has_queue(topic));
-        let retention_ms = queued.and_then(|topic| topic.settings.retention().ms);
+        let retention_ms = queued.and_then(|topic| topic.settings.chosen_retention().ms);
         DeliveryTimeBounds { now_ms: self.now_ms(), retention_ms }
     }
 

@@ -461,7 +461,9 @@ mod tests {
         let fields = (plain.kind, &plain.message, plain.range, plain.retry_after, plain.due);
         assert_eq!(storage::codec::encode(&plain), storage::codec::encode(&fields));
         let plain = NotServed::Failed(plain);
-        assert!(encode(&detailed).starts_with(&encode(&plain)));
+        assert!(
+            joined(&encode_not_served(&detailed)).starts_with(&joined(&encode_not_served(&plain)))
+        );
         for error in [plain, detailed] {
             assert_eq!(decode_response(encode(&error)).unwrap().1, Err(error));
         }

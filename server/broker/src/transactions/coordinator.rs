@@ -189,7 +189,8 @@ impl Leader<'_> {
             Action::End { .. }
             | Action::Abort { .. }
             | Action::Expire { .. }
-            | Action::CommitRequest(_) => Vec::new(),
+            | Action::CommitRequest(_)
+            | Action::Archive(_) => Vec::new(),
         }
     }
 

@@ -16,6 +16,7 @@
 //! replicated before any marker is written. Every leader of the coordinator sends the markers until
 //! all are committed.
 
+mod archive;
 mod calls;
 mod coordinator;
 mod describe;

@@ -245,7 +245,17 @@ impl Serve<BeginRequest> for Transactions {
         deadline: Instant,
     ) -> Result<Reply, NotServed> {
         let leader = self.leader(target, deadline)?;
+        let key = call.key;
         let reply = leader.execute(Action::BeginRequest(call)).await?;
+        if let (Reply::Leased(Lease { id, serial, .. }), Some(key)) = (&reply, key) {
+            let is_archived = Box::pin(leader.is_archived(key)).await;
+            if is_archived != Ok(false) {
+                // Nobody gets the lease, so the transaction times out if this fails.
+                let (id, serial, cause) = (id.clone(), *serial, AbortCause::Producer);
+                Box::pin(leader.execute(Action::Abort { id, serial, cause })).await.ok();
+                return is_archived.map(|_| Reply::Duplicate { batches: None, ending: None });
+            }
+        }
         if let Reply::Duplicate { ending: Some(id), .. } = &reply {
             // The transaction is committed whether or not its markers arrive in time.
             leader.await_markers(id).await.ok();

@@ -12,12 +12,11 @@
 //! |---|---|
 //! | the member confirms the delivery's number | received |
 //! | the member passes a different number | lost: the records are redelivered |
-//! | the responding node reports that the response arrived | received |
-//! | the responding node reports that the response did not arrive | lost: the records are redelivered |
+//! | REST Proxy only: the responding node reports whether the response arrived | received, or lost |
 //! | the member commits an offset, also in a transaction | received up to that offset |
 //! | a poll passes no number, although the previous poll did | the process restarted: the records are redelivered |
 //! | a client joins again with the member's id | the process restarted: the records are redelivered |
-//! | no report, or a report about another delivery | the responding node must be queried first |
+//! | no report, or a report about another delivery | a native poll is refused; for the REST Proxy, the responding node is queried |
 //!
 //! Sending a delivery therefore never marks it as received, and only received records are
 //! committed.
@@ -240,6 +239,9 @@ impl Deliveries {
             && let Some(position) = self.positions.get(tp)
         {
             *start = offset.min(*position).max(*start);
+            if start == position {
+                self.unconfirmed.remove(tp);
+            }
         }
     }
 
@@ -300,11 +302,12 @@ impl Deliveries {
     }
 
     /// Moves the positions of the given partitions, invalidating open polls and unconfirmed
-    /// deliveries from those partitions.
+    /// deliveries from those partitions. The member has chosen them, so they may be committed.
     pub fn seek(&mut self, to: impl IntoIterator<Item = (TopicPartition, u64)>) {
         self.ticket += 1;
         for (tp, offset) in to {
             self.unconfirmed.remove(&tp);
+            self.received.insert(tp.clone(), offset);
             self.positions.insert(tp, offset);
         }
     }

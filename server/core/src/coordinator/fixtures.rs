@@ -117,3 +117,23 @@ fn offsets(numbers: Range<u32>) -> Vec<OffsetCommit> {
     };
     numbers.map(offset).collect()
 }
+
+/// Returns a commit without a member in partition 0 of a topic.
+pub(super) fn commit_at(name: &str, topic: &str, offset: u64, at_ms: i64) -> Command {
+    let row = OffsetCommit {
+        partition: tp(topic, 0),
+        topic_id: Uuid::nil(),
+        offset: Offset::new(offset),
+        leader_epoch: None,
+        metadata: String::new(),
+    };
+    let (by, rule) = (Committer::Nobody, CommitRule::Explicit);
+    Command::Commit {
+        group: group(name),
+        by,
+        offsets: vec![row],
+        rule,
+        metadata_revision: 1,
+        at_ms,
+    }
+}

@@ -16,6 +16,7 @@
 //! increase (see `Group::encoded_bytes_max`). The size limit can therefore reject only joins,
 //! subscriptions, targets and commits, and never a command that frees space.
 
+mod eviction;
 mod invariants;
 #[path = "../history/groups.rs"]
 mod old_format;

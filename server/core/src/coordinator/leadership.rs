@@ -45,9 +45,6 @@ pub struct Leadership {
     pub share_groups: ShareGroups,
 }
 
-/// How long unused offsets are kept until a retention is set.
-const OFFSET_RETENTION_DEFAULT: Duration = Duration::from_hours(24 * 7);
-
 /// The leader's state for a member with server-side delivery.
 #[derive(Debug)]
 pub struct MemberReader {
@@ -101,9 +98,9 @@ impl Leadership {
         &mut self.clock
     }
 
-    /// Sets how long unused groups and offsets are kept from now on.
+    /// Sets how long unused groups and offsets are kept from now on. Zero keeps them forever.
     pub fn set_retention(&mut self, retention: Duration) {
-        self.offset_retention = Some(retention);
+        self.offset_retention = Some(retention).filter(|it| !it.is_zero());
     }
 
     /// Returns the state of a member with server-side delivery, creating it for a new join attempt.
@@ -157,8 +154,7 @@ impl Leadership {
             }
         }
         self.check_orphans(groups, catalog.topics, at.now, &mut due);
-        let retention = self.offset_retention.unwrap_or(OFFSET_RETENTION_DEFAULT);
-        let expired = self.retention.due(groups, catalog.topics, at, retention);
+        let expired = self.retention.due(groups, catalog.topics, at, self.offset_retention);
         due.commands.extend(expired.commands);
         if let Some(next) = expired.next {
             due.schedule_check(next);

@@ -15,10 +15,13 @@ use super::groups::Groups;
 use super::name::GroupName;
 use super::pending::PendingOffsets;
 use super::resets::StoredResets;
-use super::transactions::{TransactionCommand, TransactionResult, Transactions};
+use super::transactions::{
+    Action, KEY_RUNS_MAX, RequestKey, TransactionCommand, TransactionResult, Transactions,
+};
 use crate::error::Error;
 use crate::history::rules::LARGE_CAPACITY_PREFIX;
 use crate::invariants::enforce;
+use crate::key_archive::{ArchiveCommand, ArchivedKey, KeyArchive, Runs};
 use parking_lot::RwLock;
 use raft::{Machine, Position};
 use serde::{Deserialize, Serialize};
@@ -32,6 +35,8 @@ use tokio::sync::watch;
 const VERSION_WITH_TRANSACTIONS: u8 = 3;
 /// The version that adds the resets of each group, from feature level 7 on.
 const VERSION_WITH_RESETS: u8 = 4;
+/// The version that adds the archive of idempotency keys, from feature level 8 on.
+const VERSION_WITH_ARCHIVE: u8 = 5;
 
 /// The first byte of every new entry. From the first such entry on, [resets](super::resets) are
 /// recorded. No format of the codec starts with it.
@@ -69,6 +74,35 @@ struct CheckpointV4<'a> {
     resets: Vec<StoredResets>,
 }
 
+/// A checkpoint of [`VERSION_WITH_ARCHIVE`].
+#[derive(Serialize, Deserialize)]
+struct CheckpointV5<'a> {
+    third: CheckpointV3<'a>,
+    resets: Option<Vec<StoredResets>>,
+    runs: Runs,
+    archived_keys: usize,
+}
+
+impl ArchivedKey for RequestKey {
+    const RUNS_MAX: usize = KEY_RUNS_MAX;
+
+    fn id(&self) -> u64 {
+        u64::try_from(self.key >> 64).unwrap_or(0)
+    }
+
+    fn encode(command: ArchiveCommand<Self>) -> Vec<u8> {
+        let action = Action::Archive(command);
+        let command = TransactionCommand { completed: Vec::new(), at_ms: 0, spare_id: 0, action };
+        storage::codec::encode(&Command::Transaction(command))
+    }
+
+    fn decode(entry: &[u8]) -> Option<ArchiveCommand<Self>> {
+        let Ok(Command::Transaction(command)) = storage::codec::decode(entry) else { return None };
+        let Action::Archive(command) = command.action else { return None };
+        Some(command)
+    }
+}
+
 /// The state machine that applies commands. It is the only writer of the groups and the
 /// transactions.
 #[derive(Debug)]
@@ -77,6 +111,7 @@ pub struct CoordinatorMachine {
     changes: watch::Sender<u64>,
     transactions: Arc<RwLock<Transactions>>,
     transaction_changes: watch::Sender<()>,
+    archive: Arc<KeyArchive<RequestKey>>,
 }
 
 /// A read handle to the transactions of a [`CoordinatorMachine`]. Cheap to clone.
@@ -84,6 +119,8 @@ pub struct CoordinatorMachine {
 pub struct TransactionsReader {
     transactions: Arc<RwLock<Transactions>>,
     changes: watch::Receiver<()>,
+    /// The idempotency keys that have left the transactions.
+    pub archive: Arc<KeyArchive<RequestKey>>,
 }
 
 impl TransactionsReader {
@@ -114,16 +151,21 @@ impl CoordinatorMachine {
         let reader = GroupsReader { groups: Arc::clone(&groups), changes: receiver };
         let transactions = Arc::default();
         let transaction_changes = watch::Sender::new(());
-        (Self { groups, changes: sender, transactions, transaction_changes }, reader)
+        let archive = Arc::default();
+        (Self { groups, changes: sender, transactions, transaction_changes, archive }, reader)
     }
 
     /// Returns a reader of the transactions.
     pub fn transactions(&self) -> TransactionsReader {
         let changes = self.transaction_changes.subscribe();
-        TransactionsReader { transactions: Arc::clone(&self.transactions), changes }
+        let archive = Arc::clone(&self.archive);
+        TransactionsReader { transactions: Arc::clone(&self.transactions), changes, archive }
     }
 
     fn apply_transaction(&self, at: Position, command: TransactionCommand) -> TransactionResult {
+        if let Action::Archive(change) = &command.action {
+            self.archive.apply(at.index.get(), change);
+        }
         let result = self.transactions.write().apply(at.index.get(), command);
         self.transaction_changes.send_replace(());
         result
@@ -171,6 +213,10 @@ impl Machine for CoordinatorMachine {
         Ok(storage::codec::encode(&self.apply_command(capacity, command)))
     }
 
+    fn first_retained_entry(&self) -> Option<storage::Index> {
+        self.archive.first_entry()
+    }
+
     fn checkpoint(&self) -> Vec<u8> {
         let groups = self.groups.read();
         let transactions = self.transactions.read();
@@ -182,6 +228,15 @@ impl Machine for CoordinatorMachine {
             pending: Cow::Borrowed(&groups.pending),
             transactions: Cow::Borrowed(&transactions),
         };
+        if self.archive.is_in_use() {
+            let state = CheckpointV5 {
+                third: state,
+                resets: groups.records_resets.then(|| groups.store_resets()),
+                runs: self.archive.checkpoint(),
+                archived_keys: transactions.archived_keys(),
+            };
+            return storage::codec::encode_versioned(VERSION_WITH_ARCHIVE, &state);
+        }
         if groups.records_resets {
             let state = CheckpointV4 { third: state, resets: groups.store_resets() };
             return storage::codec::encode_versioned(VERSION_WITH_RESETS, &state);
@@ -190,7 +245,18 @@ impl Machine for CoordinatorMachine {
     }
 
     fn restore(&mut self, state: &[u8]) -> io::Result<()> {
+        let mut runs = Runs::default();
         let (groups, transactions) = match storage::codec::version_of(state) {
+            VERSION_WITH_ARCHIVE => {
+                let checkpoint: CheckpointV5<'_> = storage::codec::decode(state)?;
+                let (mut groups, mut transactions) = checkpoint.third.into_state()?;
+                if let Some(resets) = checkpoint.resets {
+                    groups.load_resets(resets);
+                }
+                transactions.set_archived_keys(checkpoint.archived_keys);
+                runs = checkpoint.runs;
+                (groups, transactions)
+            }
             VERSION_WITH_RESETS => {
                 let CheckpointV4 { third, resets } = storage::codec::decode(state)?;
                 let (mut groups, transactions) = third.into_state()?;
@@ -204,6 +270,7 @@ impl Machine for CoordinatorMachine {
         };
         enforce(|| groups.check_invariants());
         enforce(|| transactions.check_invariants());
+        self.archive.restore(runs);
         *self.groups.write() = groups;
         *self.transactions.write() = transactions;
         self.transaction_changes.send_replace(());

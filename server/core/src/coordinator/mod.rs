@@ -40,6 +40,7 @@ pub mod offsets;
 pub mod partitions;
 pub mod pending;
 pub mod planner;
+pub mod readers;
 pub mod resets;
 pub mod retention;
 pub mod sessions;

@@ -1,10 +1,13 @@
-//! Expiry of committed offsets and of unused groups, as Kafka's `offsets.retention.minutes` defines
-//! it.
+//! Expiry of committed offsets and of unused groups. By default, offsets are kept until their group
+//! or topic is deleted. With a retention time, they expire as Kafka's `offsets.retention.minutes`
+//! defines it.
 //!
 //! | item | time of removal |
 //! |---|---|
-//! | a group without members | the retention time after its last member left and its last commit |
 //! | a group without members and offsets | after `VACANT_MAX`, or the retention time if that is shorter |
+//! | the start of a partition that was not added after all | after `VACANT_MAX` |
+//! | the groups that have been idle the longest | when the coordinator is nearly full, after `EVICTION_IDLE_MIN` |
+//! | a group without members | the retention time after its last member left and its last commit |
 //! | an offset of a group with members | the retention time after its commit and after its topic's last subscriber left |
 //!
 //! Only the leader tracks how long a topic has had no subscriber. A new leader restarts that
@@ -12,21 +15,22 @@
 
 use super::clock::Moment;
 use super::command::Command;
-use super::group::Group;
 use super::groups::Groups;
 use super::name::GroupName;
 use super::offsets::Offsets;
 use super::partitions::Partitions;
+use super::readers::topics_in_use;
 use super::sessions::Due;
-use super::subscription::{Resolver, Subscription};
 use super::target::Topics;
 use protocol::TopicName;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// How long a group without members and offsets stays visible, as with Kafka's default check
 /// interval.
 const VACANT_MAX: Duration = Duration::from_mins(10);
+/// How long a group must have been idle before a nearly full coordinator evicts it.
+const EVICTION_IDLE_MIN: Duration = Duration::from_hours(7 * 24);
 /// The longest time between two checks.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_mins(1);
 
@@ -46,14 +50,14 @@ impl Retention {
         groups: &Groups,
         topics: &Topics,
         Moment { now, ms }: Moment,
-        retention: Duration,
+        retention: Option<Duration>,
     ) -> Due {
         let mut due = Due { commands: Vec::new(), next: None };
         if groups.iter().len() == 0 {
             self.unsubscribed.clear();
             return due;
         }
-        let interval = (retention / 4).min(CHECK_INTERVAL_MAX);
+        let interval = retention.map_or(CHECK_INTERVAL_MAX, |it| (it / 4).min(CHECK_INTERVAL_MAX));
         if let Some(next) = self.last_check.map(|last| last + interval).filter(|next| now < *next) {
             due.schedule_check(next);
             return due;
@@ -61,8 +65,12 @@ impl Retention {
         self.last_check = Some(now);
         due.schedule_check(now + interval);
 
-        let retention_ms = milliseconds(retention);
+        let retention_ms = retention.map_or(i64::MAX, milliseconds);
         due.commands = groups.abandoned(ms, retention_ms);
+        if due.commands.is_empty() {
+            due.commands = groups.evictions(ms.saturating_sub(milliseconds(EVICTION_IDLE_MIN)));
+        }
+        due.commands.extend(unused_starts(groups, topics, ms));
         let early_removal_ms = milliseconds(VACANT_MAX)..retention_ms;
         for (idle_since_ms, group) in groups.vacant() {
             if early_removal_ms.contains(&ms.saturating_sub(idle_since_ms)) {
@@ -70,6 +78,10 @@ impl Retention {
             }
         }
 
+        let Some(retention) = retention else {
+            self.unsubscribed.clear();
+            return due;
+        };
         self.track_unsubscribed(groups, topics, now);
         let committed_by_ms = ms.saturating_sub(retention_ms);
         for (name, unsubscribed) in &self.unsubscribed {
@@ -90,12 +102,8 @@ impl Retention {
 
     fn track_unsubscribed(&mut self, groups: &Groups, topics: &Topics, now: Instant) {
         let mut previous = std::mem::take(&mut self.unsubscribed);
-        for (name, group, offsets) in groups.iter().filter(|(.., offsets)| !offsets.is_empty()) {
-            let in_use = match groups.classic(name) {
-                Ok(classic) if !classic.members.is_empty() => classic.topics_in_use(),
-                Ok(_) | Err(_) => topics_in_use(group, topics),
-            };
-            let Some(in_use) = in_use else { continue };
+        for (name, _, offsets) in groups.iter().filter(|(.., offsets)| !offsets.is_empty()) {
+            let Some(in_use) = topics_in_use(groups, name, topics) else { continue };
             let previous = previous.remove(name).unwrap_or_default();
             let unused = offsets.iter().map(|(partition, _)| &partition.topic);
             let unused = unused.filter(|topic| !in_use.contains(topic.as_str()));
@@ -105,20 +113,25 @@ impl Retention {
     }
 }
 
-/// Returns the topics that some member subscribes to, claims or owns, or `None` for a group without
-/// members.
-fn topics_in_use(group: &Group, topics: &Topics) -> Option<BTreeSet<String>> {
-    let mut resolver = Resolver::new(&topics.shapes);
-    let mut in_use = BTreeSet::new();
-    for (_, member) in group.members() {
-        let subscription = &member.spec().subscription;
-        in_use.extend(resolver.resolve(subscription));
-        in_use.extend(member.owned().iter().map(|partition| partition.topic.clone()));
-        if let Subscription::Manual(claims) = subscription {
-            in_use.extend(claims.iter().map(|partition| partition.topic.clone()));
-        }
-    }
-    (group.members().len() > 0).then(|| in_use.iter().map(ToString::to_string).collect())
+/// Returns the commands that remove old offsets of partitions that their topic does not have.
+fn unused_starts(groups: &Groups, topics: &Topics, now_ms: i64) -> impl Iterator<Item = Command> {
+    let committed_by_ms = now_ms.saturating_sub(milliseconds(VACANT_MAX));
+    groups.iter().filter_map(move |(name, _, offsets)| {
+        let unused = offsets.iter().filter(|(partition, stored)| {
+            stored.committed_at_ms <= committed_by_ms
+                && stored.metadata_revision <= topics.revision
+                && topics.shapes.get(&partition.topic).is_some_and(|shape| {
+                    shape.id == stored.topic_id && partition.partition.0 >= shape.partitions
+                })
+        });
+        let partitions: Partitions = unused.map(|(partition, _)| partition.clone()).collect();
+        let expire = |partitions| Command::ExpireOffsets {
+            group: name.clone(),
+            partitions,
+            committed_by_ms,
+        };
+        (!partitions.is_empty()).then(|| expire(partitions))
+    })
 }
 
 fn milliseconds(duration: Duration) -> i64 {
@@ -175,7 +188,7 @@ mod tests {
             self.groups.apply(Command::Subscribe { group, member, subscription }).unwrap();
         }
 
-        fn due(&mut self, at: Duration, retention: Duration) -> Vec<Command> {
+        fn due(&mut self, at: Duration, retention: Option<Duration>) -> Vec<Command> {
             let at = Moment { now: self.start + at, ms: milliseconds(at) };
             self.retention
                 .due(&self.groups, &topics(1, &[("t", 1), ("u", 1)]), at, retention)
@@ -184,7 +197,7 @@ mod tests {
 
         /// Applies the pending expiry commands and returns the topics that still have offsets.
         fn retained_topics(&mut self, at: Duration) -> Vec<String> {
-            for command in self.due(at, RETENTION) {
+            for command in self.due(at, Some(RETENTION)) {
                 self.groups.apply(command).unwrap();
             }
             let offsets = self.groups.offsets(&group("g")).into_iter().flat_map(Offsets::iter);
@@ -210,7 +223,7 @@ mod tests {
         coordinator.subscribe(&["t"]);
         coordinator.commit("u", Duration::ZERO);
         coordinator.retained_topics(Duration::ZERO);
-        let [expire] = <[Command; 1]>::try_from(coordinator.due(7 * DAY, RETENTION)).unwrap();
+        let [expire] = <[Command; 1]>::try_from(coordinator.due(7 * DAY, Some(RETENTION))).unwrap();
         coordinator.commit("u", 7 * DAY);
         coordinator.groups.apply(expire).unwrap();
         assert_eq!(coordinator.retained_topics(13 * DAY), ["u"]);
@@ -226,9 +239,36 @@ mod tests {
             }
             let leave = Command::Leave { group: group("g"), member: member("m"), at_ms: 0 };
             coordinator.groups.apply(leave).unwrap();
-            assert_eq!(coordinator.due(lifetime.saturating_sub(CHECK_INTERVAL_MAX), RETENTION), []);
+            assert_eq!(
+                coordinator.due(lifetime.saturating_sub(CHECK_INTERVAL_MAX), Some(RETENTION)),
+                []
+            );
             let abandon = Command::Abandon { group: group("g"), idle_since_ms: 0 };
-            assert_eq!(coordinator.due(lifetime, RETENTION), [abandon]);
+            assert_eq!(coordinator.due(lifetime, Some(RETENTION)), [abandon]);
         }
+    }
+
+    #[test]
+    fn without_a_retention_time_no_offset_expires() {
+        let mut coordinator = Coordinator::new();
+        coordinator.commit("u", Duration::ZERO);
+        coordinator.subscribe(&["t"]);
+        assert_eq!(coordinator.due(DAY, None), []);
+        assert_eq!(coordinator.due(400 * DAY, None), []);
+        let leave = Command::Leave { group: group("g"), member: member("m"), at_ms: 0 };
+        coordinator.groups.apply(leave).unwrap();
+        assert_eq!(coordinator.due(800 * DAY, None), []);
+    }
+
+    #[test]
+    fn the_start_of_a_partition_that_was_never_added_is_removed() {
+        let mut coordinator = Coordinator::new();
+        coordinator.commit("t", Duration::ZERO);
+        let count = |partitions, at| {
+            let mut topics = topics(1, &[("t", partitions)]);
+            topics.shapes.values_mut().for_each(|shape| shape.id = uuid::Uuid::nil());
+            unused_starts(&coordinator.groups, &topics, milliseconds(at)).count()
+        };
+        assert_eq!([count(1, DAY), count(0, VACANT_MAX / 2), count(0, DAY)], [0, 0, 1]);
     }
 }

@@ -121,6 +121,7 @@ pub struct MemoryBudgets {
     pub transport: Limits,
     pub fetch_sessions: usize,
     pub compaction: usize,
+    pub key_indexes: usize,
     pub queue_caches: usize,
     pub tier_caches: usize,
     pub tier_uploads: usize,
@@ -178,6 +179,7 @@ impl MemoryBudgets {
             transport: transport_limits(part),
             fetch_sessions: share(1, 128 * MIB),
             compaction: share(4, 800 * MIB),
+            key_indexes: part,
             queue_caches: share(2, 208 * MIB),
             tier_caches: share(4, 304 * MIB),
             tier_uploads: share(4, 128 * MIB),
@@ -301,7 +303,8 @@ mod tests {
             let caches = it.tail_cache
                 + 2 * it.store.database_cache
                 + it.store.sealed_indexes
-                + it.fetch_sessions;
+                + it.fetch_sessions
+                + it.key_indexes;
             let features = it.compaction + it.queue_caches + it.tier_caches + it.tier_uploads;
             assert!(buffers + caches + features <= mib * MIB / 5 * 4, "{it:?}");
         }

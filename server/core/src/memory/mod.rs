@@ -14,6 +14,7 @@ pub use budgets::{LimitSource, MemoryBudgets, MemoryLimit, REPLICA_BYTES};
 pub use reads::{ReadMemory, attach, memory_of};
 
 use crate::client_limits::MemoryPool;
+use crate::key_archive::IndexMemory;
 use std::sync::Arc;
 use storage::MemoryPart;
 
@@ -26,6 +27,7 @@ pub struct NodeMemory {
     /// The records for clients, from their read until they are sent.
     pub outgoing: MemoryPool,
     pub reads: Arc<ReadMemory>,
+    pub key_indexes: IndexMemory,
 }
 
 impl NodeMemory {
@@ -34,10 +36,11 @@ impl NodeMemory {
         let incoming = MemoryPool::new(budgets.incoming, "all requests (see memory-limit-bytes)");
         let outgoing = MemoryPool::new(budgets.outgoing, "all responses (see memory-limit-bytes)");
         let reads = Arc::new(ReadMemory::new(&outgoing, budgets.reads));
-        Self { budgets, incoming, outgoing, reads }
+        let key_indexes = IndexMemory::new(budgets.key_indexes);
+        Self { budgets, incoming, outgoing, reads, key_indexes }
     }
 
-    pub fn parts(&self) -> [MemoryPart; 2] {
-        [self.reads.usage(), decompression::usage()]
+    pub fn parts(&self) -> [MemoryPart; 3] {
+        [self.reads.usage(), decompression::usage(), self.key_indexes.usage()]
     }
 }

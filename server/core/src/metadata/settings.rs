@@ -23,11 +23,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use table::{
     ACKS_ONE_POLICY, CLEANUP_POLICY, COMPRESSION_TYPE, DELETE_RETENTION_MS, FLUSH_MESSAGES,
-    FLUSH_MS, FLUSH_POLICY, KEY_SCHEMA_VALIDATION, LEADER_RACK, LIMIT_MAX, MAX_COMPACTION_LAG_MS,
-    MAX_MESSAGE_BYTES, MESSAGE_TIMESTAMP_AFTER_MAX_MS, MESSAGE_TIMESTAMP_BEFORE_MAX_MS,
-    MESSAGE_TIMESTAMP_TYPE, MIN_CLEANABLE_DIRTY_RATIO, MIN_COMPACTION_LAG_MS, MIN_INSYNC_REPLICAS,
-    REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_MS, SEGMENT_BYTES, SEGMENT_MS,
-    VALUE_SCHEMA_VALIDATION,
+    FLUSH_MS, FLUSH_POLICY, IDEMPOTENCY_WINDOW_MS, KEY_SCHEMA_VALIDATION, LEADER_RACK, LIMIT_MAX,
+    MAX_COMPACTION_LAG_MS, MAX_MESSAGE_BYTES, MESSAGE_TIMESTAMP_AFTER_MAX_MS,
+    MESSAGE_TIMESTAMP_BEFORE_MAX_MS, MESSAGE_TIMESTAMP_TYPE, MIN_CLEANABLE_DIRTY_RATIO,
+    MIN_COMPACTION_LAG_MS, MIN_INSYNC_REPLICAS, REMOTE_STORAGE_ENABLE, RETENTION_BYTES,
+    RETENTION_MS, SEGMENT_BYTES, SEGMENT_MS, VALUE_SCHEMA_VALIDATION,
 };
 
 /// The settings of a topic: the explicitly set values by name, and the effective values. The values
@@ -45,6 +45,7 @@ struct EffectiveSettings {
     flush: FlushPolicy,
     roll: Roll,
     batch_bytes_max: usize,
+    idempotency_window: Duration,
     retention: Retention,
     cleaning: Option<CompactionPolicy>,
     compaction_lag: CompactionLag,
@@ -259,6 +260,22 @@ impl Settings {
         self.values.retention
     }
 
+    /// Returns the limits of [`Self::retention`] that were set, and so wait for no reader.
+    pub fn chosen_retention(&self) -> Retention {
+        let Retention { ms, bytes } = self.values.retention;
+        Retention { ms: ms.filter(|_| self.overrides.contains_key(RETENTION_MS)), bytes }
+    }
+
+    /// Returns whether the time for which tombstones are kept was set, and so waits for no reader.
+    pub fn has_chosen_tombstone_retention(&self) -> bool {
+        self.overrides.contains_key(DELETE_RETENTION_MS)
+    }
+
+    /// Returns for how long a retry is recognized.
+    pub fn idempotency_window(&self) -> Duration {
+        self.values.idempotency_window
+    }
+
     /// Returns the compaction settings, or `None` if the topic is not compacted.
     pub fn cleaning(&self) -> Option<CompactionPolicy> {
         // Compaction would erase the ids of deleted schemas, which must not be assigned again.
@@ -398,6 +415,7 @@ impl EffectiveSettings {
                 ms: Some(texts.number(SEGMENT_MS)),
             },
             batch_bytes_max: size(MAX_MESSAGE_BYTES),
+            idempotency_window: Duration::from_millis(texts.number(IDEMPOTENCY_WINDOW_MS)),
             retention: if is_compacted_only || policy.is_empty() {
                 Retention::default()
             } else {

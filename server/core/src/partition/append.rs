@@ -248,7 +248,8 @@ impl Partition {
                 | ClaimResult::Duplicate(_)
                 | ClaimResult::After(_)
                 | ClaimResult::Early(_)
-                | ClaimResult::Refused(_) => false,
+                | ClaimResult::Refused(_)
+                | ClaimResult::Unchecked => false,
             };
             let (mut change, until) = match claimed {
                 ClaimResult::Mine(claim) => return Ok((term, claim)),
@@ -263,6 +264,7 @@ impl Partition {
                     confirmed_term = Some(term);
                     continue;
                 }
+                ClaimResult::Unchecked => return Err(NotAppended::Busy.into()),
                 ClaimResult::Deposed if is_twin => return Err(twin_outcome_unknown()),
                 ClaimResult::Deposed => return Err(NotAppended::NotLeader { leader: None }.into()),
                 ClaimResult::Twin(change) | ClaimResult::After(change) => {

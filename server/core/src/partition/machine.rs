@@ -31,7 +31,8 @@ use super::state::PartitionState;
 use super::transactions::{OPEN_TRANSACTIONS_MAX, OpenTransaction, PartitionTransactions};
 use crate::compaction::Compact;
 use crate::invariants::enforce;
-use crate::producers::{KeyClaim, Table};
+use crate::key_archive::{ArchiveCommand, ArchivedKey};
+use crate::producers::{ArchivedBatch, KeyClaim, Table};
 use crate::queue::QueueCommand;
 use crate::tier::TierCommand;
 use checkpoint::Checkpoint;
@@ -71,6 +72,25 @@ pub(super) enum Entry {
     Bridge(Bridge),
     /// Replaces the state after a discard.
     Adopt(Adoption),
+    /// Changes the archive of keys and producers. Requires feature level 8.
+    Archive(ArchiveCommand<ArchivedBatch>),
+}
+
+impl ArchivedKey for ArchivedBatch {
+    const RUNS_MAX: usize = 65_536;
+
+    fn id(&self) -> u64 {
+        self.lookup_id()
+    }
+
+    fn encode(command: ArchiveCommand<Self>) -> Vec<u8> {
+        storage::codec::encode(&Entry::Archive(command))
+    }
+
+    fn decode(entry: &[u8]) -> Option<ArchiveCommand<Self>> {
+        let Ok(Entry::Archive(command)) = storage::codec::decode(entry) else { return None };
+        Some(command)
+    }
 }
 
 /// Encodes a command of the partition's queues as a log entry.
@@ -110,6 +130,7 @@ impl PartitionMachine {
             copied: self.state.transactions.with_copied(Clone::clone),
             tier,
             losses: self.state.losses.lock().clone(),
+            runs: self.state.producers.archive.checkpoint(),
         }
     }
 
@@ -164,6 +185,7 @@ impl Machine for PartitionMachine {
             Entry::Tier(command) => {
                 return Ok(vec![self.state.tier.apply(command).into()]);
             }
+            Entry::Archive(command) => self.state.producers.apply_archive(position, &command),
             Entry::ClaimKey(claim) => {
                 self.state.producers.applied(position, &claim.as_batch(), Offset::new(0));
             }
@@ -214,6 +236,10 @@ impl Machine for PartitionMachine {
         self.state.queues.first_unread().map(Offset::new)
     }
 
+    fn first_retained_entry(&self) -> Option<storage::Index> {
+        self.state.producers.archive.first_entry()
+    }
+
     fn offloaded_below(&self) -> Option<Offset> {
         self.state.tier.evicted().map(Offset::new)
     }
@@ -234,8 +260,9 @@ impl Machine for PartitionMachine {
     }
 
     fn restore(&mut self, state: &[u8]) -> io::Result<()> {
-        let Checkpoint { producers, compactions, transactions, queues, copied, tier, losses } =
+        let Checkpoint { producers, compactions, transactions, queues, copied, tier, losses, runs } =
             Checkpoint::decode(state)?;
+        self.state.producers.archive.restore(runs);
         self.state.producers.restore(Table::from_checkpoint(producers)?);
         for open in &transactions.open {
             self.state.producers.set_in_transaction(open.producer.id, true);

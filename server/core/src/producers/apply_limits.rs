@@ -17,7 +17,7 @@ pub(super) const PRODUCERS_MAX: usize = 16_384;
 /// The idle time after which a producer expires: the default of Kafka's
 /// `producer.id.expiration.ms`.
 pub(super) const PRODUCER_EXPIRATION: Duration = Duration::from_hours(24);
-/// The maximum number of `Idempotency-Key` values retained. Each takes about 35 bytes in a
+/// The maximum number of `Idempotency-Key` values in the table. Each takes about 35 bytes in a
 /// checkpoint.
 pub(super) const KEYS_MAX: usize = 8192;
 

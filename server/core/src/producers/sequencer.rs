@@ -25,12 +25,17 @@
 //! log during its own term, and committing an entry commits all earlier entries. A batch that still
 //! waits for admission (for memory or for the lease) is not yet placed, so its successors wait.
 //!
+//! A batch of an id that the table lacks is looked up in the archive under the same lock, so it is
+//! found whenever its id was evicted. It is claimed only if the table can take all batches in
+//! flight without evicting an entry that is not archived.
+//!
 //! No lock is held across an await, and batches without a producer id take no lock.
 
 use super::table::{
     ProducerCheckpoint, ProducerMemoryUsage, ProducerSummary, SequenceVerdict, Table,
 };
-use super::{ProducerId, SequenceRejection, Stamp};
+use super::{ArchivedBatch, ProducerId, SequenceRejection, Stamp};
+use crate::key_archive::{ArchiveCommand, KeyArchive, NotRecalled, RUN_KEYS};
 use parking_lot::{Mutex, MutexGuard};
 use protocol::batch::Sequenced;
 use raft::{Offset, Position, ProposalObserver, Term};
@@ -51,6 +56,8 @@ const OVERTAKEN_BATCH_TIMEOUT: Duration = Duration::from_secs(45);
 #[derive(Default)]
 pub struct ProducerStateManager {
     inner: Mutex<Inner>,
+    /// Locked after `inner`, if both are.
+    pub archive: KeyArchive<ArchivedBatch>,
 }
 
 #[derive(Default)]
@@ -58,8 +65,10 @@ struct Inner {
     table: Table,
     /// The latest known term. All of `pending` was claimed in this term.
     term: Term,
-    /// When `term` replaced an earlier term in which producers wrote.
-    leader_changed: Option<Instant>,
+    /// Whether `term` replaced an earlier term in which producers wrote.
+    has_leader_changed: bool,
+    /// Whether entries must be archived before they are evicted.
+    archives: bool,
     /// When a claim was last released, so that its producer had to send the batch again.
     released: Option<Instant>,
     pending: BTreeMap<ProducerId, PendingProducerBatches>,
@@ -97,8 +106,20 @@ pub enum ClaimResult {
     Early(ProducerChange),
     /// The batch conflicts with the current producer state and must not be appended.
     Refused(SequenceRejection),
+    /// The batch cannot be checked against the archive now, or the table has no room for its id.
+    Unchecked,
     /// The term has ended.
     Deposed,
+}
+
+/// What the leader must do with the archive before it claims a batch of a new id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ArchiveWork {
+    LookUp,
+    /// Also add a run, unless another request is adding one.
+    Extend,
+    /// Also add a run, or wait for the one that is being added.
+    AwaitRoom,
 }
 
 /// Whether a batch that arrives out of order may still wait for its predecessors.
@@ -143,8 +164,12 @@ impl ProducerStateManager {
             return ClaimResult::Twin(inner.add_waiter(self, id));
         }
         let previous = in_flight.and_then(VecDeque::back);
-        let verdict = inner.table.classify(batch, previous.map(|previous| &previous.batch));
+        let Ok(verdict) = self.classify(&inner.table, batch, previous.map(|it| &it.batch)) else {
+            return ClaimResult::Unchecked;
+        };
         let is_new = previous.is_none() && !inner.table.contains(id);
+        let lacks_room =
+            is_new && inner.archives && inner.table.headroom(id) <= inner.pending.len();
         let is_placed = previous.is_none_or(|previous| previous.is_placed);
         match (verdict, gap_wait) {
             (SequenceVerdict::Duplicate(base_offset), _) => ClaimResult::Duplicate(base_offset),
@@ -162,6 +187,7 @@ impl ProducerStateManager {
             (SequenceVerdict::Next, _) if !is_placed => {
                 ClaimResult::After(inner.add_waiter(self, id))
             }
+            (SequenceVerdict::Next, _) if lacks_room => ClaimResult::Unchecked,
             (SequenceVerdict::Next, _) => {
                 inner.claims += 1;
                 let number = inner.claims;
@@ -179,14 +205,81 @@ impl ProducerStateManager {
         }
     }
 
+    /// Classifies a batch by the table, or by the archive if the table lacks its id.
+    fn classify(
+        &self,
+        table: &Table,
+        batch: &Sequenced,
+        in_flight: Option<&Sequenced>,
+    ) -> Result<SequenceVerdict, NotRecalled> {
+        if in_flight.is_none()
+            && ProducerId::new(batch.producer_id).is_some_and(|id| !table.contains(id))
+            && let Some(archived) = self.find_archived(batch)?
+        {
+            return Ok(archived.classify(batch));
+        }
+        Ok(table.classify(batch, in_flight))
+    }
+
+    fn find_archived(&self, batch: &Sequenced) -> Result<Option<ArchivedBatch>, NotRecalled> {
+        self.archive.find(ArchivedBatch::id_of(batch), |it| it.concerns(batch))
+    }
+
+    /// Returns the work that a batch needs before its claim, if any. `has_level` tells whether the
+    /// cluster allows archives.
+    pub fn archive_work(
+        &self,
+        batch: &Sequenced,
+        has_level: impl FnOnce() -> bool,
+    ) -> Option<ArchiveWork> {
+        let id = ProducerId::new(batch.producer_id)?;
+        let mut inner = self.lock();
+        // The oldest key is evicted by the next one, so a known key is looked up too.
+        if !id.is_one_shot() && inner.table.contains(id) {
+            return None;
+        }
+        inner.archives = inner.archives || has_level() || self.archive.is_in_use();
+        let in_flight = inner.pending.len();
+        inner.archives.then(|| {
+            if !inner.table.is_run_due(id, in_flight) {
+                ArchiveWork::LookUp
+            } else if inner.table.headroom(id) > in_flight + RUN_KEYS / 2 {
+                ArchiveWork::Extend
+            } else {
+                ArchiveWork::AwaitRoom
+            }
+        })
+    }
+
+    /// Returns the run that makes room for the producer of `batch`, or nothing if none is due.
+    pub fn due_run(&self, batch: &Sequenced) -> Vec<ArchivedBatch> {
+        let inner = self.lock();
+        let id = ProducerId::new(batch.producer_id);
+        let id = id.filter(|id| inner.table.is_run_due(*id, inner.pending.len()));
+        id.map(|id| inner.table.next_run(id)).unwrap_or_default()
+    }
+
+    /// Applies a committed command of the archive.
+    pub(crate) fn apply_archive(&self, at: Position, command: &ArchiveCommand<ArchivedBatch>) {
+        self.archive.apply(at.index.get(), command);
+        if let ArchiveCommand::Add { keys, .. } = command {
+            self.lock().table.mark_archived(keys);
+        }
+    }
+
     /// Returns whether `batch` may have overtaken the first batch of its producer during a leader
-    /// change. Call it only in a term that this replica leads.
+    /// change. Call it only in a term that this replica leads since `elected_at`.
     ///
     /// A producer without state may start at any sequence number, as in Kafka. Shortly after a
     /// leader change, however, its first batch may still be in flight to the previous leader.
     /// Appending a later batch would make the retry of the first one fail permanently with a
     /// sequence error.
-    pub fn may_overtake_first_batch(&self, term: Term, batch: &Sequenced) -> bool {
+    pub fn may_overtake_first_batch(
+        &self,
+        term: Term,
+        elected_at: Instant,
+        batch: &Sequenced,
+    ) -> bool {
         let Some(id) = ProducerId::new(batch.producer_id).filter(|_| batch.first != 0) else {
             return false;
         };
@@ -197,27 +290,31 @@ impl ProducerStateManager {
         let is_in_flight = inner.pending.get(&id).is_some_and(|it| !it.in_flight.is_empty());
         !is_in_flight
             && !inner.table.contains(id)
-            && inner.leader_changed.is_some_and(|at| at.elapsed() < OVERTAKEN_BATCH_TIMEOUT)
+            && inner.has_leader_changed
+            && elected_at.elapsed() < OVERTAKEN_BATCH_TIMEOUT
     }
 
     /// Returns whether a gap may be a batch that its producer will send again, because it went to
     /// the previous leader or was released.
-    pub fn may_fill_gap(&self) -> bool {
+    pub fn may_fill_gap(&self, elected_at: Instant) -> bool {
         let inner = self.lock();
-        let disturbed = inner.leader_changed.max(inner.released);
+        let disturbed = inner.has_leader_changed.then_some(elected_at).max(inner.released);
         disturbed.is_some_and(|at| at.elapsed() < OVERTAKEN_BATCH_TIMEOUT)
     }
 
     /// Returns whether `batch` repeats one that is committed, or else whether it repeats one that
     /// is in flight.
-    pub fn earlier_attempt(&self, batch: &Sequenced) -> Option<EarlierAttempt> {
-        let id = ProducerId::new(batch.producer_id)?;
+    pub fn earlier_attempt(
+        &self,
+        batch: &Sequenced,
+    ) -> Result<Option<EarlierAttempt>, NotRecalled> {
         let inner = self.lock();
-        if let SequenceVerdict::Duplicate(base_offset) = inner.table.classify(batch, None) {
-            return Some(EarlierAttempt::Committed(base_offset));
+        if let SequenceVerdict::Duplicate(base_offset) = self.classify(&inner.table, batch, None)? {
+            return Ok(Some(EarlierAttempt::Committed(base_offset)));
         }
-        let mut in_flight = inner.pending.get(&id)?.in_flight.iter();
-        in_flight.any(|entry| entry.batch == *batch).then_some(EarlierAttempt::InFlight)
+        let pending = ProducerId::new(batch.producer_id).and_then(|id| inner.pending.get(&id));
+        let mut in_flight = pending.into_iter().flat_map(|it| &it.in_flight);
+        Ok(in_flight.any(|entry| entry.batch == *batch).then_some(EarlierAttempt::InFlight))
     }
 
     /// Records that a batch was committed at `base_offset`.
@@ -241,12 +338,15 @@ impl ProducerStateManager {
         })
     }
 
-    /// Returns the stamp of a key that is in the table or in flight.
-    pub fn stamp_of(&self, producer_id: i64) -> Option<Stamp> {
-        let id = ProducerId::new(producer_id)?;
+    /// Returns the stamp that the key of `batch` has in the table, in flight or in the archive.
+    pub fn stamp_of(&self, batch: &Sequenced) -> Result<Option<Stamp>, NotRecalled> {
+        let Some(id) = ProducerId::new(batch.producer_id) else { return Ok(None) };
         let inner = self.lock();
         let in_flight = || Stamp::of(&inner.pending.get(&id)?.in_flight.front()?.batch);
-        inner.table.stamp_of(id).or_else(in_flight)
+        match inner.table.stamp_of(id).or_else(in_flight) {
+            None => Ok(self.find_archived(batch)?.and_then(|it| it.stamp())),
+            stamp => Ok(stamp),
+        }
     }
 
     /// Returns whether the log is growing by claims of keys, which retention does not count.
@@ -333,8 +433,8 @@ impl Inner {
     /// be.
     fn begin_term(&mut self, term: Term) {
         // A replica that starts from a snapshot knows of earlier writes only by its table.
-        let had_writes = self.term != Term::default() || !self.table.summaries().is_empty();
-        self.leader_changed = had_writes.then(Instant::now);
+        self.has_leader_changed =
+            self.term != Term::default() || !self.table.summaries().is_empty();
         self.term = term;
         self.pending.clear();
         if planted!(ForgetProducers) {

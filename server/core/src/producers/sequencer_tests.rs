@@ -24,6 +24,7 @@ fn granted(manager: &Arc<ProducerStateManager>, term: Term, sequence: i32) -> Ar
         | ClaimResult::After(_)
         | ClaimResult::Early(_)
         | ClaimResult::Refused(_)
+        | ClaimResult::Unchecked
         | ClaimResult::Deposed) => panic!("{} instead of a claim", describe(&other)),
     }
 }
@@ -36,6 +37,7 @@ fn describe(claimed: &ClaimResult) -> String {
         ClaimResult::After(_) => "after".into(),
         ClaimResult::Early(_) => "early".into(),
         ClaimResult::Refused(reason) => format!("refused: {reason}"),
+        ClaimResult::Unchecked => "unchecked".into(),
         ClaimResult::Deposed => "deposed".into(),
     }
 }
@@ -48,6 +50,7 @@ fn waiter_of(claimed: ClaimResult) -> ProducerChange {
         other @ (ClaimResult::Mine(_)
         | ClaimResult::Duplicate(_)
         | ClaimResult::Refused(_)
+        | ClaimResult::Unchecked
         | ClaimResult::Deposed) => panic!("{} does not wait", describe(&other)),
     }
 }
@@ -201,33 +204,43 @@ fn a_gap_is_not_rejected_while_an_earlier_batch_waits_for_the_log() {
 async fn a_new_producer_starts_at_zero_only_shortly_after_a_leader_change() {
     let manager = Arc::new(ProducerStateManager::default());
     let other = Sequenced { producer_id: 8, ..batch(5) };
-    assert!(!manager.may_overtake_first_batch(T1, &other), "there was no previous leader");
+    let elected_at = Instant::now();
+    assert!(
+        !manager.may_overtake_first_batch(T1, elected_at, &other),
+        "there was no previous leader"
+    );
     apply(&manager, T1, 0);
 
-    assert!(manager.may_overtake_first_batch(T2, &other));
-    assert!(!manager.may_overtake_first_batch(T2, &Sequenced { first: 0, ..other }));
-    assert!(!manager.may_overtake_first_batch(T2, &batch(1)), "this producer has state");
+    assert!(manager.may_overtake_first_batch(T2, elected_at, &other));
+    assert!(!manager.may_overtake_first_batch(T2, elected_at, &Sequenced { first: 0, ..other }));
+    assert!(
+        !manager.may_overtake_first_batch(T2, elected_at, &batch(1)),
+        "this producer has state"
+    );
 
     tokio::time::advance(OVERTAKEN_BATCH_TIMEOUT).await;
-    assert!(!manager.may_overtake_first_batch(T2, &other));
+    assert!(!manager.may_overtake_first_batch(T2, elected_at, &other));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_gap_may_be_filled_for_a_while_after_a_release_or_a_leader_change() {
     let manager = Arc::new(ProducerStateManager::default());
     let claim = manager.claim(T1, &batch(0), GapWait::Over);
-    assert!(!manager.may_fill_gap());
+    let elected_at = Instant::now();
+    assert!(!manager.may_fill_gap(elected_at));
     drop(claim);
-    assert!(manager.may_fill_gap());
+    assert!(manager.may_fill_gap(elected_at));
     tokio::time::advance(OVERTAKEN_BATCH_TIMEOUT).await;
-    assert!(!manager.may_fill_gap());
+    assert!(!manager.may_fill_gap(elected_at));
     let _claim = manager.claim(T2, &batch(0), GapWait::Over);
-    assert!(manager.may_fill_gap());
+    assert!(!manager.may_fill_gap(elected_at), "the time counts from the election");
+    let elected_at = Instant::now();
+    assert!(manager.may_fill_gap(elected_at));
 
     let mut table = Table::default();
     table.apply(&batch(0), Offset::ZERO);
     let new_replica = Arc::new(ProducerStateManager::default());
     new_replica.restore(table);
     assert!(matches!(new_replica.claim(T2, &batch(2), GapWait::Over), ClaimResult::Refused(_)));
-    assert!(new_replica.may_fill_gap());
+    assert!(new_replica.may_fill_gap(elected_at));
 }

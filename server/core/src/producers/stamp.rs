@@ -39,7 +39,7 @@ pub struct KeyClaim {
 
 impl KeyClaim {
     /// Returns the claim as a batch without records, so that it is ordered like the key's batch.
-    pub(crate) fn as_batch(self) -> Sequenced {
+    pub fn as_batch(self) -> Sequenced {
         let Stamp { layout, fingerprint } = self.stamp;
         let last = fingerprint.wrapping_sub(1) & i32::MAX;
         Sequenced { producer_id: self.producer_id, epoch: layout, first: fingerprint, last }

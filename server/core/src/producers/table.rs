@@ -28,9 +28,10 @@
 //!   its last batch.
 //! - A key without records has a stamp.
 //! - A producer with an open transaction is never evicted.
-//! - An evicted producer counts as new, so a retry that arrives after the eviction is appended
-//!   again.
+//! - An evicted producer counts as new. From feature level 8 on, the leader first moves its batches
+//!   to the [archive](crate::key_archive), where a retry finds them.
 
+mod archiving;
 mod invariants;
 
 use super::ProducerId;
@@ -39,6 +40,7 @@ use super::apply_limits::{
 };
 use super::stamp::{Stamp, records_of};
 use crate::invariants::enforce;
+use archiving::ArchivedPrefix;
 use protocol::batch::Sequenced;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -199,6 +201,8 @@ pub struct Table {
     one_shots_by_age: BTreeMap<u64, ProducerId>,
     /// The producers that have an open transaction.
     pinned: BTreeSet<ProducerId>,
+    archived_producers: ArchivedPrefix,
+    archived_keys: ArchivedPrefix,
 }
 
 /// The checkpoint format of the table, with the oldest entries first.
@@ -210,6 +214,10 @@ pub struct ProducerCheckpoint {
     /// separately.
     #[serde(skip)]
     pub(crate) stamps: Vec<Option<Stamp>>,
+    /// How many of the first `producers` and of the first `keys` are archived. It is stored
+    /// separately too.
+    #[serde(skip)]
+    pub(crate) archived: (usize, usize),
 }
 
 impl ProducerCheckpoint {
@@ -217,6 +225,7 @@ impl ProducerCheckpoint {
     /// can take the places of newer ones, and one that has returned after its eviction has fewer
     /// batches.
     pub(crate) fn retain_common(&mut self, pinned_max: usize) {
+        self.archived.0 = 0;
         let common = PRODUCERS_RETAINED.saturating_sub(pinned_max);
         self.producers.drain(..self.producers.len().saturating_sub(common));
         for (_, _, batches) in &mut self.producers {
@@ -242,6 +251,8 @@ impl Table {
             producers_by_age: BTreeMap::new(),
             one_shots_by_age: BTreeMap::new(),
             pinned: BTreeSet::new(),
+            archived_producers: ArchivedPrefix::default(),
+            archived_keys: ArchivedPrefix::default(),
         }
     }
 
@@ -369,6 +380,7 @@ impl Table {
         let mut entry = match self.producers.remove(&id) {
             Some(entry) => {
                 self.producers_by_age.remove(&entry.last_write);
+                self.archived_producers.remove(entry.last_write);
                 entry
             }
             None => {
@@ -401,6 +413,7 @@ impl Table {
         }
         ProducerCheckpoint {
             stamps,
+            archived: (self.archived_producers.len, self.archived_keys.len),
             producers: producers
                 .map(|(id, entry)| (id.get(), entry.epoch, entry.recent.iter().copied().collect()))
                 .collect(),
@@ -435,6 +448,9 @@ impl Table {
             let entry = OneShotBatch { stamp, records, base_offset, last_write: table.clock };
             table.insert_one_shot(checked_id(id, true)?, entry);
         }
+        let (producers, keys) = checkpoint.archived;
+        table.archived_producers = ArchivedPrefix::first(producers, &table.producers_by_age);
+        table.archived_keys = ArchivedPrefix::first(keys, &table.one_shots_by_age);
         enforce(|| table.check_invariants());
         Ok(table)
     }
@@ -450,6 +466,7 @@ impl Table {
                 break;
             }
             self.producers_by_age.remove(&age);
+            self.archived_producers.remove(age);
             self.producers.remove(&id);
         }
     }
@@ -484,11 +501,13 @@ impl Table {
     fn insert_one_shot(&mut self, id: ProducerId, entry: OneShotBatch) {
         if let Some(previous) = self.one_shots.insert(id, entry) {
             self.one_shots_by_age.remove(&previous.last_write);
+            self.archived_keys.remove(previous.last_write);
         }
         self.one_shots_by_age.insert(entry.last_write, id);
         if self.one_shots.len() > self.limits.keys_max
-            && let Some((_, oldest)) = self.one_shots_by_age.pop_first()
+            && let Some((age, oldest)) = self.one_shots_by_age.pop_first()
         {
+            self.archived_keys.remove(age);
             self.one_shots.remove(&oldest);
         }
     }

@@ -212,8 +212,13 @@ fn an_invalid_producer_table_is_not_restored() {
         (vec![], vec![(PRODUCER, 1, Offset::ZERO)]),
     ] {
         assert!(
-            Table::from_checkpoint(ProducerCheckpoint { stamps: Vec::new(), producers, keys })
-                .is_err()
+            Table::from_checkpoint(ProducerCheckpoint {
+                stamps: Vec::new(),
+                archived: (0, 0),
+                producers,
+                keys
+            })
+            .is_err()
         );
     }
 }

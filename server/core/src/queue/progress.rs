@@ -386,6 +386,21 @@ impl PartitionQueues {
         (revision >= state.revision).then(|| stored.unwrap_or_else(|| Progress::starting_at(start)))
     }
 
+    /// Returns the first offset that a cursor may still deliver or redrive. A dead record counts
+    /// unless it `has_dead_letters`. A cursor without progress is at `start`.
+    pub fn first_needed(&self, cursor: u64, start: u64, has_dead_letters: bool) -> u64 {
+        let state = self.applied.lock();
+        let Some(progress) = state.cursors.get(&cursor) else { return start };
+        let mut failed = progress.failed.iter();
+        let failed = failed.find(|(_, state)| **state == Failed::Redriven || !has_dead_letters);
+        let firsts = [
+            progress.unfinished.keys().next().copied(),
+            failed.map(|(offsets, _)| offsets.start),
+            progress.extension.schedule.first_span(),
+        ];
+        firsts.into_iter().flatten().fold(progress.next, u64::min)
+    }
+
     /// Returns the first offset that one of the cursors has not read.
     pub fn first_unread(&self) -> Option<u64> {
         self.applied.lock().cursors.values().map(|progress| progress.next).min()
@@ -461,6 +476,18 @@ mod tests {
             totals: Totals { acknowledged: 4, dead: 2, expired: 0 },
         };
         QueueCommand::Update { cursor, update }
+    }
+
+    #[test]
+    fn a_cursor_needs_its_unread_and_unfinished_records_and_the_only_copies_of_dead_ones() {
+        let queues = PartitionQueues::default();
+        assert_eq!(queues.first_needed(6, 1, false), 1);
+        queues.apply(update(6));
+        assert_eq!([false, true].map(|it| queues.first_needed(6, 1, it)), [2, 5]);
+        let (unfinished, totals) = (vec![(5, 1, None)], Totals::default());
+        let update = Update { next: 7, unfinished, failed: Vec::new(), totals };
+        queues.apply(QueueCommand::Update { cursor: 6, update });
+        assert_eq!(queues.first_needed(6, 1, true), 7);
     }
 
     #[test]

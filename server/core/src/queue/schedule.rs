@@ -77,6 +77,11 @@ pub(super) struct ScheduleUpdate {
 }
 
 impl StoredSchedule {
+    /// Returns an offset below which no record is pending.
+    pub(super) fn first_span(&self) -> Option<u64> {
+        self.spans.keys().next().copied()
+    }
+
     pub(super) fn apply(&mut self, update: ScheduleUpdate) {
         self.released = update.released;
         for (start, span) in update.spans {

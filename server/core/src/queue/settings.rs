@@ -74,7 +74,7 @@ settings! {
         "The number of failed deliveries after which a record is dead";
     LOCKS_MAX = "share.partition.max.record.locks", Some("locks_max"), "2000", SettingType::Number(1..=UNFINISHED_MAX),
         "The maximum number of locked records per partition";
-    BACKOFF = "share.retry.backoff.ms", Some("backoff_ms"), "0", SettingType::Number(0..=DELAY_MS_MAX),
+    BACKOFF = "share.retry.backoff.ms", Some("backoff_ms"), "1000", SettingType::Number(0..=DELAY_MS_MAX),
         "The delay before the second delivery, which doubles with each further one";
     BACKOFF_MAX = "share.retry.backoff.max.ms", Some("backoff_max_ms"), "3600000", SettingType::Number(0..=DELAY_MS_MAX),
         "The upper bound of the back-off";
@@ -86,7 +86,7 @@ settings! {
         "The topic that gets a copy of each dead record";
     DEAD_LETTER_COPY = "errors.deadletterqueue.copy.record.enable", None, "true", SettingType::Boolean,
         "Whether a dead letter has the key, value and headers of its record";
-    INITIAL_OFFSET = "share.auto.offset.reset", None, "latest", SettingType::InitialOffset,
+    INITIAL_OFFSET = "share.auto.offset.reset", None, "earliest", SettingType::InitialOffset,
         "Where the queue starts in a topic that a Kafka client subscribes it to";
     ISOLATION = "share.isolation.level", None, "read_committed", SettingType::Fixed,
         "Queues read committed records only";
@@ -102,9 +102,9 @@ settings! {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum InitialOffset {
     /// At the log start offset.
+    #[default]
     Earliest,
     /// At the last stable offset.
-    #[default]
     Latest,
     /// At the first record that is at most this old (KIP-1106).
     Age(Duration),
@@ -240,6 +240,11 @@ impl QueueSettings {
         parse(&self.overrides, name)
     }
 
+    /// Returns whether each dead record has a whole copy in the dead-letter topic.
+    pub fn keeps_dead_letters(&self) -> bool {
+        self.dead_letter_topic.is_some() && self.get::<bool>(names::DEAD_LETTER_COPY)
+    }
+
     /// Validates `changes` and returns the resulting settings.
     pub fn with(&self, changes: &SettingChanges) -> Result<Self, Error> {
         let mut overrides = self.overrides.clone();
@@ -257,7 +262,9 @@ impl QueueSettings {
         ] {
             let low = settings.get::<u64>(lower);
             let high = settings.get::<u64>(upper);
-            if low > high {
+            // The maximum simply caps a back-off that nobody chose.
+            let is_capped = lower == names::BACKOFF && !settings.overrides.contains_key(lower);
+            if low > high && !is_capped {
                 let lower = QueueSetting::named(lower)?.label();
                 let upper = QueueSetting::named(upper)?.label();
                 return Err(invalid(format!("{lower} is {low}, but {upper} is only {high}")));
@@ -349,6 +356,7 @@ pub(super) mod tests {
 
     #[test]
     fn the_backoff_doubles_up_to_its_maximum() {
+        assert_eq!(settings(&[(names::BACKOFF_MAX, "500")]).unwrap().backoff_after(1, 0), 500);
         let settings = settings(&[(names::BACKOFF, "100"), (names::BACKOFF_MAX, "500")]).unwrap();
         assert_eq!(
             [1, 2, 3, 4, 9999].map(|n| settings.backoff_after(n, 0)),

@@ -105,9 +105,8 @@ impl DeliveryTracker {
         self.0.flushes.load(Ordering::Relaxed)
     }
 
-    /// Records that a complete response, or a complete page of a stream, has been handed to the
-    /// connection.
-    pub(crate) fn hand_over(&self, receipt: Receipt) {
+    /// Records that a complete response has been handed to the connection.
+    fn hand_over(&self, receipt: Receipt) {
         self.receipts().buffered.push(receipt);
     }
 

@@ -9,7 +9,7 @@ use crate::state::HttpState;
 use crate::tier_health;
 use axum::Json;
 use axum::extract::State;
-use futures::future::join5;
+use futures::future::{join, join5};
 use protocol::api::{BrokerView, ClusterView, HealthReport};
 use serde::{Deserialize, Serialize};
 use server_broker::BLOCKING_AGE_MS;
@@ -88,14 +88,18 @@ pub(super) async fn health(
 ) -> Json<HealthReport> {
     let health = state.broker.cluster().health_report(query.blocking_age_ms());
     let tiers = state.broker.tiering().cluster_status();
-    let schedules = state.broker.queues().schedule_warnings();
+    let schedules =
+        join(state.broker.queues().schedule_warnings(), state.broker.holds().held_topics());
     let shows_values = principal.may_cluster(Operation::DescribeConfigs);
     let settings = state.broker.cluster().setting_warnings(shows_values);
-    let (mut health, tiers, limits, schedules, settings) =
+    let (mut health, tiers, limits, (schedules, held), settings) =
         join5(health, tiers, state.broker.limit_warnings(), schedules, settings).await;
     let is_visible = |topic: &str| principal.sees(ResourceKind::Topic, topic);
     health.warnings.extend(state.broker.replicas().disk_warnings(is_visible));
     health.warnings.extend(limits.into_iter().chain(schedules).chain(settings));
+    health
+        .warnings
+        .extend(held.iter().filter_map(|it| it.warning(|kind, name| principal.sees(kind, name))));
     tier_health::add_problems(&mut health, &tiers);
     Json(health)
 }

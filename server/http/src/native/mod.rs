@@ -22,7 +22,6 @@ mod framing;
 mod groups;
 mod held_back;
 mod inventory;
-mod keyed_produce;
 mod moves;
 mod produce;
 mod producers;

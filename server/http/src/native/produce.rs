@@ -9,28 +9,23 @@
 //! Headers may identify the producer (see `idempotence`). A repeated request is then appended only
 //! once, and gets the same response as the first, with `Duplicate: true`.
 //!
-//! The status is 200 if all records were appended, the error's status if all failed with the same
-//! error, and otherwise 207 with a result per record. A request that cannot be parsed completely
-//! appends nothing.
+//! A request with an invalid record appends nothing. If records fail for different reasons, or only
+//! some fail, the error has a result per record.
 
-use super::keyed_produce::{Keyed, KeyedProduce};
 use super::redirect;
-use crate::auth::RequestPrincipal;
 use crate::codec::idempotence;
 use crate::codec::media::MediaType;
 use crate::codec::record::shape::{Binary, Offsets, Records, V2Records};
 use crate::derives::IntoParams;
 use crate::extract::body;
 use crate::extract::{PartitionPath, QueryParams, TopicPath};
-use crate::records::{
-    Encoder, Incarnation, fingerprint, hold_results, read_records, recreated, reserve_results,
-};
-use crate::response::{RecordError, json, with_unknown_outcome};
+use crate::records::{Incarnation, Submission, Submitted, hold_results, recreated};
+use crate::response::{RecordError, json, with_results, with_unknown_outcome};
 use crate::state::HttpState;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use bytes::{BufMut, Bytes, BytesMut};
 use protocol::batch::Compression;
 use protocol::{PartitionId, TopicName};
@@ -91,7 +86,7 @@ pub(crate) struct ProduceParams {
 /// Appends records to a topic.
 ///
 /// A record goes to the partition that it or `?partition=` specifies. Otherwise its key is hashed
-/// with murmur2, as in Kafka's own clients. Records with neither stay together: those of one
+/// with murmur2, as in Kafka's Java client. Records with neither stay together: those of one
 /// request go to one partition, and those of the next request to the next partition. Concurrent
 /// small requests share a partition, up to 16 KiB.
 ///
@@ -99,7 +94,8 @@ pub(crate) struct ProduceParams {
 /// offsets and `Duplicate: true`, also if partitions were added in between. Each user has their own
 /// keys, and the same key with another body is rejected with 422. Records without a key go to a
 /// partition derived from the idempotency key. The request is limited to one batch per partition. A
-/// partition remembers an idempotency key until it has received 8192 newer ones.
+/// partition remembers an idempotency key for the topic's `idempotency.window.ms`, ten minutes by
+/// default.
 #[openapi_macros::operation(
     post, path = "/v1/topics/{topic}/records", tag = "records",
     params(
@@ -119,7 +115,6 @@ pub(crate) struct ProduceParams {
     responses(
         (status = 200, description = "All records were appended", body = Offsets),
         (status = 202, description = "All records were accepted without waiting for the append (acks=none)", body = Offsets),
-        (status = 207, description = "Some records were appended and others failed", body = Offsets),
         (status = 307, description = "Another node is the leader (only with Prefer: redirect)"),
     )
 )]
@@ -177,7 +172,6 @@ pub(super) async fn to_topic(
     responses(
         (status = 200, description = "All records were appended", body = Offsets),
         (status = 202, description = "All records were accepted without waiting for the append (acks=none)", body = Offsets),
-        (status = 207, description = "Some records were appended and others failed", body = Offsets),
         (status = 307, description = "Another node is the leader (only with Prefer: redirect)"),
     )
 )]
@@ -258,25 +252,11 @@ async fn append_records(
         return Err(recreated(append.topic_name()));
     }
     let received = body::receive(state, &parts, body).await?;
-    let principal = RequestPrincipal::of(&parts)?;
-    let user = principal.identity.user.as_str();
-    let keyed = append.identify(user, || fingerprint(media, headers, &received.bytes));
-    let (result, counts, memory) = if let Some(request) = keyed {
-        let produce = KeyedProduce { state, parts: &parts, media, received, append, terms };
-        match Box::pin(produce.send(request)).await? {
-            Keyed::Sent(sent) => sent,
-            Keyed::Unrepeatable(error) => return Ok(with_unknown_outcome(error)),
-        }
-    } else {
-        let mut encoder =
-            Encoder::new(state, principal, received.reservation().budget(), terms.deadline);
-        let (append, counts) =
-            read_records(state, &mut encoder, append, media, headers, &received).await?;
-        drop(encoder);
-        let memory = reserve_results(received, &append)?;
-        (append.send(terms).await?, counts, memory)
+    let submission = Submission { state, parts: &parts, received, terms };
+    let (result, counts, memory) = match submission.send(media, append).await? {
+        Submitted::Sent(sent) => sent,
+        Submitted::Unrepeatable(error) => return Ok(with_unknown_outcome(error)),
     };
-    state.metrics.record_produce(result.record_count(), result.bytes);
     if let Some(error) = result.common_error() {
         return Err(error.clone());
     }
@@ -287,13 +267,10 @@ async fn append_records(
 }
 
 fn build_response(state: &HttpState, result: &AppendResult, acks: Acks, body: Bytes) -> Response {
-    let mut response = json(body);
-    *response.status_mut() = if result.has_failures() {
-        StatusCode::MULTI_STATUS
-    } else if acks == Acks::None {
-        StatusCode::ACCEPTED
-    } else {
-        StatusCode::OK
+    let mut response = match result.failure() {
+        Some((error, is_retriable)) => with_results(error, is_retriable, body),
+        None if acks == Acks::None => (StatusCode::ACCEPTED, json(body)).into_response(),
+        None => json(body),
     };
     let headers = response.headers_mut();
     if let Some(durability) = result.durability() {

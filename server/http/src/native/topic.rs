@@ -144,10 +144,11 @@ pub(super) async fn alter(
         state.broker.cluster().move_replicas(request, deadline).await.map_err(as_body_error)?;
     }
     match change.partitions {
-        Some(count) => {
-            let access = state.broker.access();
-            access.add_partitions(principal.requester(), (&name, count), deadline).await.map(Json)
-        }
+        Some(count) => state
+            .broker
+            .add_partitions(principal.requester(), (&name, count), None, deadline)
+            .await
+            .map(Json),
         None => state.broker.cluster().topic(&name).map(Json),
     }
 }

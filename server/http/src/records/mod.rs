@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   produce    parsing a request body into an append
+//!   submit     appending the records of a request, once per idempotency key
 //!   fetch      a fetch from one partition
 //!   poll       the next records of a group member, from several topics
 //!   page       decoding fetched batches into a response, within limits
@@ -19,6 +20,7 @@ mod page;
 mod poll;
 mod produce;
 mod selection;
+mod submit;
 
 pub(super) use decode::{Decoded, DecodedPage, PageDecoder};
 pub(super) use encode::{Encoder, ProxySchema, push_encoded};
@@ -28,10 +30,9 @@ pub(super) use page::{
     PageBounds, PageEnd, fill_page, record_bytes, reserve_record, write_separator,
 };
 pub(super) use poll::{GroupPage, NextPoll, PageLimits, PartitionPosition, poll_page};
-pub(super) use produce::{
-    fingerprint, hold_results, read_records, reserve_results, reserve_results_in,
-};
+pub(super) use produce::hold_results;
 pub(super) use selection::{
     apply_exclusion, check_selection_size, parse_partition_list, subscription, topic_partition,
     topic_partitions,
 };
+pub(super) use submit::{BodyFormat, Submission, Submitted};

@@ -170,6 +170,7 @@ fn parse_raw_record(
         timestamp,
         deliver_at: None,
         key,
+        has_json_key: false,
         value: Some(body),
         decoded_key: None,
         decoded_value: None,

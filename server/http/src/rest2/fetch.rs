@@ -34,7 +34,8 @@ pub(super) struct FetchParams {
     offset: Option<String>,
     /// How long to wait for a record, in milliseconds. 1000 if omitted or negative.
     timeout: Option<i64>,
-    /// Maximum bytes to fetch. 1048576 if omitted or not positive.
+    /// The response ends with the record that reaches this size. If omitted or not positive, it has
+    /// about 1048576 bytes of stored batches.
     max_bytes: Option<i64>,
 }
 
@@ -75,7 +76,7 @@ pub(super) async fn fetch(
         fetch_until_shutdown(&state, ReadSource::Leader, fetch, Isolation::Committed).await?;
     let bounds = PageBounds {
         records_max: u64::MAX,
-        page_bytes_max: state.limits.page_bytes_max,
+        page_bytes_max: fetch_limits::page_bytes_max(&state, query.max_bytes),
         decompressed_bytes_max: state.limits.inflated_bytes_max,
     };
     let mut buf = ResponseBuffer::new(&budget);

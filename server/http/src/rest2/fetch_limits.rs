@@ -16,6 +16,15 @@ pub(super) fn wait(state: &HttpState, timeouts_ms: &[Option<i64>]) -> Duration {
 
 /// Returns how many bytes to read, up to the node's limit. Zero selects the default too.
 pub(super) fn bytes_max(state: &HttpState, max_bytes: Option<i64>) -> usize {
-    let bytes = max_bytes.and_then(|bytes| usize::try_from(bytes).ok()).filter(|bytes| *bytes > 0);
-    bytes.unwrap_or(DEFAULT_FETCH_BYTES).min(state.limits.fetch_bytes_max)
+    positive(max_bytes).unwrap_or(DEFAULT_FETCH_BYTES).min(state.limits.fetch_bytes_max)
+}
+
+/// Returns the size at which a response ends. It is a client's only way to bound a poll, and one
+/// stored batch can be many times as large.
+pub(super) fn page_bytes_max(state: &HttpState, max_bytes: Option<i64>) -> usize {
+    positive(max_bytes).unwrap_or(usize::MAX).min(state.limits.page_bytes_max)
+}
+
+fn positive(bytes: Option<i64>) -> Option<usize> {
+    usize::try_from(bytes?).ok().filter(|bytes| *bytes > 0)
 }

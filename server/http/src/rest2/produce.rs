@@ -1,18 +1,17 @@
 //! `POST /topics/{topic}` and `POST /topics/{topic}/partitions/{partition}`.
 //!
-//! As in the Confluent REST Proxy, the status is 200 even if records failed, and each record
-//! carries its own error. An error that rejects the whole request, such as an unknown topic or
-//! invalid JSON, has its own status.
+//! As in the Confluent REST Proxy, each record carries its own error. Unlike there, the response
+//! then has an error status, because few clients look beyond the status.
 
 use super::negotiate;
 use super::schema_formats::{SchemaFormat, UsedSchemas};
-use crate::auth::RequestPrincipal;
+use crate::codec::idempotence;
 use crate::codec::media::MediaType;
 use crate::codec::record::shape::{V2Offsets, V2Records};
 use crate::extract::body;
 use crate::extract::{PartitionPath, TopicPath};
-use crate::records::{Encoder, hold_results, read_records, reserve_results};
-use crate::response::with_content_type;
+use crate::records::{BodyFormat, Encoder, Submission, Submitted, hold_results};
+use crate::response::{with_content_type, with_results, with_unknown_outcome};
 use crate::state::HttpState;
 use axum::extract::{Request, State};
 use axum::response::Response;
@@ -20,7 +19,7 @@ use protocol::batch::Compression;
 use protocol::{PartitionId, TopicName};
 use raft::Acks;
 use serde::Serialize;
-use server_broker::{AppendOptions, Idempotence};
+use server_broker::{Append, AppendOptions};
 use server_core::error::Error;
 
 /// The accepted content types. They include `application/json`, which many clients send and the
@@ -46,10 +45,48 @@ struct RecordOutcome<'a> {
     error: Option<&'a str>,
 }
 
+/// The embedded format of a request.
+#[derive(Clone, Copy)]
+enum V2Format {
+    Plain(MediaType),
+    Schema(SchemaFormat),
+}
+
+impl BodyFormat for V2Format {
+    type Summary = UsedSchemas;
+
+    fn media(self) -> MediaType {
+        match self {
+            Self::Plain(media) => media,
+            Self::Schema(_) => MediaType::V2,
+        }
+    }
+
+    async fn read<'a>(
+        self,
+        request: &Submission<'_>,
+        encoder: &mut Encoder<'_>,
+        mut append: Append<'a>,
+    ) -> Result<(Append<'a>, UsedSchemas), Error> {
+        let format = match self {
+            Self::Plain(media) => {
+                return Ok((media.read(request, encoder, append).await?.0, UsedSchemas::default()));
+            }
+            Self::Schema(format) => format,
+        };
+        let (body, depth_max) = (&request.received.bytes, request.state.limits.json_depth_max);
+        let schemas = Box::pin(format.read_records(encoder, body, depth_max, &mut append)).await?;
+        Ok((append, schemas))
+    }
+}
+
 /// Appends records to a topic.
 #[openapi_macros::operation(
     post, path = "/topics/{topic}", tag = "v2",
-    params(TopicPath),
+    params(
+        TopicPath,
+        ("Idempotency-Key" = Option<String>, Header, description = "Identifies the request for deduplication; 1 to 256 bytes"),
+    ),
     request_body(description = "Records", content(
         (V2Records = "application/vnd.kafka.json.v2+json"),
         (V2Records = "application/vnd.kafka.binary.v2+json"),
@@ -59,7 +96,7 @@ struct RecordOutcome<'a> {
         (V2Records = "application/vnd.kafka.jsonschema.v2+json"),
         (V2Records = "application/json"),
     )),
-    responses((status = 200, description = "An offset or an error for each record", content(
+    responses((status = 200, description = "The offset of each record", content(
         (V2Offsets = "application/vnd.kafka.v2+json"), (V2Offsets = "application/json"),
     )))
 )]
@@ -77,6 +114,7 @@ pub(super) async fn to_topic(
     params(
         TopicPath,
         ("partition" = u32, Path, description = "The partition"),
+        ("Idempotency-Key" = Option<String>, Header, description = "Identifies the request for deduplication; 1 to 256 bytes"),
     ),
     request_body(description = "Records", content(
         (V2Records = "application/vnd.kafka.json.v2+json"),
@@ -87,7 +125,7 @@ pub(super) async fn to_topic(
         (V2Records = "application/vnd.kafka.jsonschema.v2+json"),
         (V2Records = "application/json"),
     )),
-    responses((status = 200, description = "An offset or an error for each record", content(
+    responses((status = 200, description = "The offset of each record", content(
         (V2Offsets = "application/vnd.kafka.v2+json"), (V2Offsets = "application/json"),
     )))
 )]
@@ -107,34 +145,24 @@ async fn produce(
 ) -> Result<Response, Error> {
     let (parts, body) = request.into_parts();
     let response_type = negotiate(&parts.headers)?;
-    let schema_format = SchemaFormat::of_request(&parts.headers);
-    let request_type = match schema_format {
-        Some(_) => MediaType::V2Json,
-        None => MediaType::from_content_type(&parts.headers, CONTENT_TYPES)?,
+    let format = match SchemaFormat::of_request(&parts.headers) {
+        Some(format) => V2Format::Schema(format),
+        None => {
+            let media = MediaType::from_content_type(&parts.headers, CONTENT_TYPES)?;
+            V2Format::Plain(if media == MediaType::Json { MediaType::V2Json } else { media })
+        }
     };
-    let format = if request_type == MediaType::Json { MediaType::V2Json } else { request_type };
-    let replicas = state.broker.replicas();
-    let mut append = replicas.append(topic, partition, Compression::None, Idempotence::None)?;
+    let idempotence = idempotence::parse(&parts.headers, partition.is_some())?;
+    let append =
+        state.broker.replicas().append(topic, partition, Compression::None, idempotence)?;
     let received = body::receive(state, &parts, body).await?;
-    let deadline = state.deadline(None)?;
-    let budget = received.reservation().budget();
-    let mut encoder = Encoder::new(state, RequestPrincipal::of(&parts)?, budget, deadline);
-    let mut schemas = UsedSchemas::default();
-    if let Some(format) = schema_format {
-        let depth_max = state.limits.json_depth_max;
-        schemas =
-            Box::pin(format.read_records(&mut encoder, &received.bytes, depth_max, &mut append))
-                .await?;
-    } else {
-        (append, _) =
-            read_records(state, &mut encoder, append, format, &parts.headers, &received).await?;
-    }
-    drop(encoder);
-    let memory = reserve_results(received, &append)?;
     let acks = Acks::Quorum;
-    let terms = AppendOptions { acks, expected_end: None, deadline };
-    let result = append.send(terms).await?;
-    state.metrics.record_produce(result.record_count(), result.bytes);
+    let terms = AppendOptions { acks, expected_end: None, deadline: state.deadline(None)? };
+    let submission = Submission { state, parts: &parts, received, terms };
+    let (result, schemas, memory) = match submission.send(format, append).await? {
+        Submitted::Sent(sent) => sent,
+        Submitted::Unrepeatable(error) => return Ok(with_unknown_outcome(error)),
+    };
     let offsets = result.records(acks).map(|record| {
         let partition = record.partition;
         let error = record.offset.err();
@@ -152,5 +180,9 @@ async fn produce(
         value_schema_id: schemas.value,
     };
     let body = serde_json::to_vec(&response).expect("a response body serializes to JSON");
-    Ok(with_content_type(response_type.name(), hold_results(body.into(), memory)))
+    let body = hold_results(body.into(), memory);
+    Ok(match result.failure() {
+        Some((error, is_retriable)) => with_results(error, is_retriable, body),
+        None => with_content_type(response_type.name(), body),
+    })
 }

@@ -118,6 +118,7 @@ impl Entry {
             timestamp: Some(timestamp),
             deliver_at: None,
             key: key.as_deref(),
+            has_json_key: self.key.as_ref().is_some_and(EntryData::is_plain_json),
             value: value.as_deref(),
             decoded_key: None,
             decoded_value: None,

@@ -111,6 +111,11 @@ impl EntryData {
         self.resolved.is_some()
     }
 
+    /// Returns whether the data is stored as JSON without a schema.
+    pub(super) fn is_plain_json(&self) -> bool {
+        self.encoding().is_ok_and(|encoding| encoding == DataEncoding::Json)
+    }
+
     /// Returns the bytes to store. The schema must have been resolved.
     pub(super) fn to_bytes(
         &self,

@@ -17,6 +17,7 @@ use super::documents::DocumentSplitter;
 use super::entry::{Entry, RecordDeliveryReport};
 use super::link::Links;
 use crate::auth::RequestPrincipal;
+use crate::codec::idempotence;
 use crate::codec::media;
 use crate::codec::strict_json;
 use crate::derives::ToSchema;
@@ -28,6 +29,7 @@ use crate::response::with_content_type;
 use crate::state::HttpState;
 use axum::body::{Body, BodyDataStream};
 use axum::extract::{Request, State};
+use axum::http::HeaderMap;
 use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -82,7 +84,7 @@ pub(super) async fn stream(
     request: Request,
 ) -> Result<Response, Error> {
     let (parts, body) = request.into_parts();
-    media::check_json_content_type(&parts.headers)?;
+    check_headers(&parts.headers)?;
     body::check_uncompressed(&parts.headers)?;
     state.broker.cluster().topic(&topic)?;
     let stream_state = ProduceStreamState {
@@ -99,6 +101,17 @@ pub(super) async fn stream(
     };
     let reports = stream::unfold(stream_state, ProduceStreamState::step).map(Ok::<_, Infallible>);
     Ok(with_content_type("application/json", Body::from_stream(reports)))
+}
+
+/// Checks the content type, and refuses an `Idempotency-Key`: each record of a request is appended
+/// by itself, so no key can stand for all of them.
+fn check_headers(headers: &HeaderMap) -> Result<(), Error> {
+    if idempotence::has_key(headers) {
+        let message =
+            "v3 cannot deduplicate by Idempotency-Key; POST to /v1/topics/{topic}/records";
+        return Err(Error::new(ErrorKind::InvalidRequest, message));
+    }
+    media::check_json_content_type(headers)
 }
 
 /// Appends a batch of records, each of which succeeds or fails independently.
@@ -118,7 +131,7 @@ pub(super) async fn batch(
     request: Request,
 ) -> Result<Response, Error> {
     let (parts, body) = request.into_parts();
-    media::check_json_content_type(&parts.headers)?;
+    check_headers(&parts.headers)?;
     state.broker.cluster().topic(&topic)?;
     let received = body::receive(&state, &parts, body).await?;
     let ProduceBatchRequest { entries } = strict_json::from_slice(check_utf8(&received.bytes)?)

@@ -202,8 +202,8 @@ pub(super) async fn alter(
 ) -> Result<Json<Value>, Error> {
     let deadline = state.deadline(None)?;
     let count = change.partitions_count;
-    let access = state.broker.access();
-    let summary = access.add_partitions(principal.requester(), (&topic, count), deadline).await?;
+    let summary =
+        state.broker.add_partitions(principal.requester(), (&topic, count), None, deadline).await?;
     Ok(Json(topic_resource(&links, &summary)))
 }
 

@@ -351,9 +351,9 @@ async fn add_partitions(
     if validate_only {
         return Ok(());
     }
-    let access = client.broker().access();
-    let result = access
-        .add_assigned_partitions(requester, &resolved.name, count, assignment, deadline)
+    let result = client
+        .broker()
+        .add_partitions(requester, (&resolved.name, count), assignment, deadline)
         .await;
     result.map(drop).map_err(|error| mutation_error(requester, &error))
 }

@@ -94,7 +94,10 @@ async fn a_pattern_matches_only_the_topics_that_its_user_may_describe_now() {
     let mut kafka = Kip848Member::new(node.kafka("eve", PASSWORD).await, "m", &[]);
     kafka.request.subscribed_topic_regex = Some(".*".to_owned());
     kafka.heartbeat().await;
-    let member = json!({"member_id": "m", "topic_pattern": ".*", "session_timeout_ms": 600_000});
+    let member = json!({
+        "member_id": "m", "topic_pattern": ".*", "session_timeout_ms": 600_000,
+        "auto_offset_reset": "latest",
+    });
     node.send_ok(&node.eve, "POST /v1/groups/http/members", member).await;
     node.send_ok(&node.eve, "POST /consumers/v2", json!({"name": "m"})).await;
     let subscribe = "POST /consumers/v2/instances/m/subscription";
@@ -138,7 +141,8 @@ async fn resets_and_deletions_omit_hidden_topics() {
 #[tokio::test(flavor = "multi_thread")]
 async fn group_and_member_descriptions_omit_hidden_topics() {
     let node = Node::start().await;
-    let member = json!({"member_id": "m", "topics": ["mine", "secret"]});
+    let member =
+        json!({"member_id": "m", "topics": ["mine", "secret"], "auto_offset_reset": "latest"});
     node.as_admin("POST /v1/groups/g/members", member).await;
     node.wait_for_target_assignment("g", &["mine", "secret"]).await;
     node.as_admin("GET /v1/groups/g/members/m/records", Value::Null).await;
@@ -174,7 +178,9 @@ async fn group_and_member_descriptions_omit_hidden_topics() {
     for body in bodies {
         assert!(body.contains("mine") && !body.contains("secret"), "{body}");
     }
-    for line in ["GET /v1/groups/g/members/m/records", "POST /v1/groups/g/members/m/offsets"] {
+    for line in
+        ["GET /v1/groups/g/members/m/records", "POST /v1/groups/g/members/m/offsets?delivery=0"]
+    {
         let (status, body) = node.send(&node.eve, line, Value::Null).await;
         assert!(status == 403 && !body.contains("secret"), "{line}: {status} {body}");
     }

@@ -90,7 +90,7 @@ async fn a_process_that_continues_after_a_rejected_join_fences_its_predecessor()
     http.call("POST groups/g/members", options.clone()).await;
     let old_page = poll_one_record(&http, "w1").await;
     assert_eq!(http.try_call("POST groups/g/members", options).await.0, 409);
-    let new_page = poll_one_record(&http, "w1").await;
+    let new_page = http.0.json("/v1/groups/g/members/w1/records?delivery=0&wait_ms=30000").await;
     assert_eq!(copy(&http, "w1", &new_page).await, 200);
     assert_eq!(copy(&http, "w1", &old_page).await, 409);
     cluster.stop().await;

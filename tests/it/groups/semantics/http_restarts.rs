@@ -3,7 +3,6 @@
 use crate::harness::broker::{committed, create_topic, produce, topic_partition};
 use crate::harness::embedded::{Client, Cluster, DEADLINE, eventually};
 use client::Consumer;
-use client::consumer::AutoOffsetReset;
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
@@ -43,22 +42,36 @@ async fn first_committed_offset(cluster: &Cluster, group: &str) -> Option<u64> {
     committed(cluster.broker(0), group).await.into_values().next().flatten()
 }
 
+/// Polls twice, so that only the first delivery is confirmed.
+async fn poll_twice(client: &Client, group: &str) {
+    let (_, delivery) = poll(client, group, "").await;
+    assert_eq!(poll(client, group, &format!("&delivery={delivery}")).await.0, 3);
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_can_leave_without_committing_its_last_delivery() {
+async fn leaving_commits_only_confirmed_records() {
     let (cluster, client) = start_with_records().await;
-    for (group, path, expected) in [
-        ("a", "/v1/groups/a/members/m", 9),
-        ("b", "/v1/groups/b/members/m?commit=false", 6),
-        ("c", "/consumers/c/instances/m", 9),
-        ("d", "/consumers/d/instances/m?commit=false", 6),
-    ] {
-        assert_eq!(join(&client, group, true).await, StatusCode::CREATED);
-        for first in [0, 3, 6] {
-            assert_eq!(poll(&client, group, "").await.0, first);
-        }
-        let response = client.request(Method::DELETE, path).send().await.unwrap();
-        assert_eq!(response.status(), StatusCode::NO_CONTENT);
-        assert_eq!(first_committed_offset(&cluster, group).await, Some(expected), "{path}");
+    assert_eq!(join(&client, "g", true).await, StatusCode::CREATED);
+    poll_twice(&client, "g").await;
+    let leave = |path| status_of(&client, Method::DELETE, path, &Value::Null);
+    assert_eq!(leave("/v1/groups/g/members/m?commit=true").await, StatusCode::BAD_REQUEST);
+    assert_eq!(leave("/v1/groups/g/members/m").await, StatusCode::NO_CONTENT);
+    assert_eq!(first_committed_offset(&cluster, "g").await, Some(3));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleting_a_v2_instance_commits_its_last_poll_unless_told_otherwise() {
+    let (cluster, client) = start_with_records().await;
+    for (group, query, expected) in [("a", "", Some(10)), ("b", "?commit=false", None)] {
+        join(&client, group, true).await;
+        let instance = format!("/consumers/{group}/instances/m");
+        let records = format!("{instance}/records");
+        eventually("records are delivered", async || client.json(&records).await.get(9).cloned())
+            .await;
+        client.call(&format!("DELETE {instance}{query}"), &Value::Null).await;
+        let committed = first_committed_offset(&cluster, group).await;
+        assert_eq!(committed.filter(|offset| *offset > 0), expected, "{query}");
     }
     cluster.stop().await;
 }
@@ -70,8 +83,7 @@ async fn a_restarted_member_receives_its_unprocessed_records_again() {
     // never happened.
     for (group, auto_commit, resumes_at) in [("auto", true, 3), ("manual", false, 0)] {
         assert_eq!(join(&client, group, auto_commit).await, StatusCode::CREATED);
-        poll(&client, group, "").await;
-        poll(&client, group, "").await;
+        poll_twice(&client, group).await;
         assert_eq!(join(&client, group, auto_commit).await, StatusCode::CONFLICT);
         assert_eq!(poll(&client, group, "").await.0, resumes_at, "{group}");
         assert!(first_committed_offset(&cluster, group).await <= Some(resumes_at));
@@ -85,21 +97,28 @@ async fn a_restarted_member_receives_its_unprocessed_records_again() {
 
     // This process does not join again, but it no longer knows the number of its last delivery.
     join(&client, "numbered", true).await;
-    let (_, delivery) = poll(&client, "numbered", "").await;
-    assert_eq!(poll(&client, "numbered", &format!("&delivery={delivery}")).await.0, 3);
+    poll_twice(&client, "numbered").await;
     assert_eq!(poll(&client, "numbered", "").await.0, 3);
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_rust_client_can_close_without_committing_its_last_poll() {
+async fn closing_a_rust_consumer_commits_only_what_a_later_poll_has_confirmed() {
     let (cluster, client) = start_with_records().await;
-    let builder = Consumer::builder([cluster.address(0).to_string()]);
-    let mut consumer =
-        builder.group("g").topics(["t"]).begin(AutoOffsetReset::Earliest).build().unwrap();
-    assert_eq!(consumer.poll(DEADLINE).await.unwrap().len(), VALUES.len());
-    consumer.close_without_commit().await.unwrap();
-    assert_eq!(first_committed_offset(&cluster, "g").await.unwrap_or(0), 0);
-    assert_eq!(client.json("/v1/groups/g").await["members"], json!([]));
+    for (group, polls, commits, expected) in
+        [("a", 1, false, 0), ("b", 2, false, 3), ("c", 2, true, 6)]
+    {
+        let builder = Consumer::builder([cluster.address(0).to_string()]);
+        let mut consumer = builder.group(group).topics(["t"]).records_max(3).build().unwrap();
+        for _ in 0..polls {
+            assert_eq!(consumer.poll(DEADLINE).await.unwrap().len(), 3);
+        }
+        if commits {
+            consumer.commit().await.unwrap();
+        }
+        consumer.close().await.unwrap();
+        assert_eq!(first_committed_offset(&cluster, group).await.unwrap_or(0), expected, "{group}");
+        assert_eq!(client.json(&format!("/v1/groups/{group}")).await["members"], json!([]));
+    }
     cluster.stop().await;
 }

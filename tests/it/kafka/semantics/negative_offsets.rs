@@ -2,6 +2,7 @@
 
 use crate::harness::broker::{committed, create_topic, produce, topic_partition};
 use crate::harness::embedded::{Cluster, eventually};
+use crate::harness::http::Poller;
 use crate::kafka::Connection;
 use protocol::kafka::{offset_commit, offset_fetch};
 use serde_json::{Value, json};
@@ -50,12 +51,13 @@ async fn a_negative_commit_is_returned_to_kafka_clients_and_is_no_offset_for_any
         // A member follows its reset policy, and its automatic commit replaces the number.
         let member = json!({"member_id": "m", "topics": ["t"], "auto_offset_reset": "earliest"});
         http.call(&format!("POST {path}/members"), &member).await;
+        let poller = Poller::new(format!("{path}/members/m"));
         let first = eventually("records are delivered", async || {
-            let page = http.json(&format!("{path}/members/m/records?wait_ms=1000")).await;
+            let page = poller.poll(&http, "wait_ms=1000").await;
             page["records"][0]["offset"].as_u64()
         });
         assert_eq!(first.await, 0, "{group}");
-        http.json(&format!("{path}/members/m/records?wait_ms=0")).await;
+        poller.poll(&http, "").await;
         http.call(&format!("DELETE {path}/members/m"), &Value::Null).await;
         assert_eq!(fetch(&mut kafka, &group).await.0, 3, "{group}");
     }

@@ -38,15 +38,15 @@ async fn a_group_can_be_configured_before_its_first_member() {
         assert_eq!(admin.set(name, value).await, ErrorCode::INVALID_CONFIG, "{name}");
     }
     assert_eq!(list_groups(&mut admin, "share").await, [""; 0]);
-    assert_eq!(admin.connection.setting(GROUP, "q", reset).await.unwrap(), "latest");
-
-    assert_eq!(admin.set(reset, "earliest").await, ErrorCode::NONE);
     assert_eq!(admin.connection.setting(GROUP, "q", reset).await.unwrap(), "earliest");
+
+    assert_eq!(admin.set(reset, "latest").await, ErrorCode::NONE);
+    assert_eq!(admin.connection.setting(GROUP, "q", reset).await.unwrap(), "latest");
     assert_eq!(list_groups(&mut admin, "share").await, ["q Empty"]);
     let request = api::list_config_resources::Request { resource_types: vec![GROUP] };
     assert_eq!(admin.connection.call(1, &request).await.config_resources[0].resource_name, "q");
 
-    for (group, expected) in [("q", (0, 1)), ("default", (1, 0))] {
+    for (group, expected) in [("q", (1, 0)), ("default", (0, 1))] {
         admin.group = group.into();
         assert_eq!(admin.heartbeat(0, Some(&["t"])).await.error_code, 0);
         assert_eq!(admin.offsets().await, [expected]);

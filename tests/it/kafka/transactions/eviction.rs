@@ -1,4 +1,4 @@
-//! Open transactions in a partition that has more producers than it can remember.
+//! Open transactions in a partition that has more producers than its table holds.
 
 use super::producer::{TransactionalProducer, V1};
 use super::start_with_topics;
@@ -8,7 +8,7 @@ use futures::future::join_all;
 use protocol::batch::{Compression, RecordBatch};
 use protocol::kafka::ErrorCode;
 
-/// The number of producers that a partition remembers.
+/// The number of producers in the table of a partition.
 const PRODUCERS_MAX: i64 = 16_384;
 /// The number of concurrent writers, which share their flushes.
 const CONNECTIONS: usize = 64;
@@ -32,8 +32,12 @@ async fn a_producer_with_an_open_transaction_is_not_evicted() {
     });
     join_all(writers).await;
 
-    assert_ne!(send_first_batch(&mut connection, 0).await, 1, "a younger producer is evicted");
-    assert_eq!(producer.send(&request).await, Ok(0), "the retry is recognized");
+    assert_eq!(send_first_batch(&mut connection, 0).await, 1, "an evicted producer is archived");
+    assert_eq!(producer.send(&request).await, Ok(0));
+    // Only the table can tell that a batch is missing.
+    producer.sequences.insert("t".to_owned(), 2);
+    let after_gap = producer.produce_request("t", record("next"));
+    assert!(producer.send(&after_gap).await.is_err(), "a gap is accepted");
     producer.commit().await;
     cluster.stop().await;
 }

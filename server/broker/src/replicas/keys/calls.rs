@@ -18,7 +18,7 @@ use std::io;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// Appends a one-shot batch. It needs a permit, because a busy partition forgets a key in seconds.
+/// Appends a one-shot batch. It needs a permit, because a partition forgets a key in time.
 #[derive(Debug, Clone)]
 pub(crate) struct AppendKeyed {
     pub(crate) append: AppendBatch,
@@ -154,7 +154,9 @@ impl Serve<ClaimKey> for Replicas {
     ) -> Result<(), NotServed> {
         let producers = self.led_producers(target, deadline).await?;
         let (partition, topic) = self.partition(target)?;
-        if !producers.knows(claim.producer_id) {
+        let batch = claim.as_batch();
+        let _recalled = self.prepare_archive(target, &producers, &batch, deadline).await?;
+        if producers.stamp_of(&batch).map_err(Error::from)?.is_none() {
             if unless_known.is_some_and(|id| producers.knows(id)) {
                 let rejection = SequenceRejection::OtherRequest { records: 0 };
                 return Err(out_of_sequence(target, rejection).into());
@@ -181,7 +183,9 @@ impl Serve<FindKey> for Replicas {
     ) -> Result<KeyUse, NotServed> {
         self.serve(target, GetTail { freshness: Freshness::Linearizable }, deadline).await?;
         let producers = self.led_producers(target, deadline).await?;
-        Ok(match producers.stamp_of(id) {
+        let batch = KeyClaim { producer_id: id, stamp: Stamp::default() }.as_batch();
+        let _recalled = self.prepare_archive(target, &producers, &batch, deadline).await?;
+        Ok(match producers.stamp_of(&batch).map_err(Error::from)? {
             Some(stamp) => KeyUse::Stamped(stamp),
             None if producers.knows(bare_id) => KeyUse::Unstamped,
             None => KeyUse::None,

@@ -13,6 +13,7 @@
 //! An attempt that the home refuses [looks up](KeyedRequest::resume) the stamp, and starts again if
 //! only the partition count differs.
 
+mod archive;
 mod calls;
 mod unstamped;
 

@@ -9,7 +9,7 @@
 pub const PARTICIPANTS_MAX: usize = 16_384;
 /// The maximum number of concurrent HTTP transactions per coordinator.
 pub const REQUESTS_MAX: usize = 256;
-/// The maximum number of idempotency keys that a coordinator remembers.
+/// The maximum number of idempotency keys in a coordinator's state.
 pub const REQUEST_KEYS_MAX: usize = 8192;
 /// The last epoch of a producer id. Kafka clients reserve `i16::MAX`.
 pub(super) const EPOCH_MAX: i16 = i16::MAX - 1;

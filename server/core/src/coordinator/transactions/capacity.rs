@@ -13,6 +13,7 @@ use super::producer::Transaction;
 use super::receipts::RECEIPTS_BYTES_MAX;
 use crate::coordinator::apply_limits::STATE_BYTES_MAX;
 use crate::error::{Error, ErrorKind};
+use crate::key_archive::RUN_BYTES;
 use crate::transaction::TransactionalId;
 use raft::GroupId;
 use std::collections::BTreeSet;
@@ -27,8 +28,12 @@ pub(super) const MEMORY_FACTOR: usize = 4;
 /// The maximum memory that the transactions of one coordinator use, in bytes.
 pub const MEMORY_BYTES_MAX: usize = TRANSACTIONS_BYTES_MAX * MEMORY_FACTOR;
 
+/// The maximum number of runs in the archive of idempotency keys.
+pub const KEY_RUNS_MAX: usize = 4096;
+
 const _: () = assert!(
-    STATE_BYTES_MAX + TRANSACTIONS_BYTES_MAX + (256 << 10) <= storage::codec::VALUE_BYTES_MAX,
+    STATE_BYTES_MAX + TRANSACTIONS_BYTES_MAX + KEY_RUNS_MAX * RUN_BYTES + (256 << 10)
+        <= storage::codec::VALUE_BYTES_MAX,
     "groups, transactions and the framing that Raft adds must fit into one checkpoint"
 );
 

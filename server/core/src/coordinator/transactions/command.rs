@@ -1,6 +1,7 @@
 //! The replicated commands of transactions, and their results.
 
 use crate::error::Error;
+use crate::key_archive::ArchiveCommand;
 use crate::transaction::{ProducerEpoch, Protocol, TransactionalId};
 use protocol::api::AppendedBatch;
 use protocol::batch::Decision;
@@ -75,6 +76,8 @@ pub enum Action {
     BeginRequest(BeginRequest),
     /// Commits the transaction of an HTTP request.
     CommitRequest(CommitRequest),
+    /// Changes the archive of idempotency keys. Requires feature level 8.
+    Archive(ArchiveCommand<RequestKey>),
 }
 
 /// The reason why a transaction was aborted.

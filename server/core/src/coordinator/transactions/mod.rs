@@ -35,16 +35,18 @@ mod receipts;
 mod requests;
 
 pub use apply_limits::{PARTICIPANTS_MAX, REQUEST_KEYS_MAX, REQUESTS_MAX};
-pub use capacity::MEMORY_BYTES_MAX;
+pub use capacity::{KEY_RUNS_MAX, MEMORY_BYTES_MAX};
 pub use command::{
     AbortCause, Action, BeginRequest, CommitRequest, Lease, Reply, RequestKey, TransactionCommand,
     TransactionResult,
 };
 pub use producer::fenced;
 pub use producer::{Ending, Producer, Transaction};
+pub use receipts::key_reused;
 
 use crate::error::{Error, ErrorKind};
 use crate::invariants::enforce;
+use crate::key_archive::ArchiveCommand;
 use crate::transaction::{ProducerEpoch, Protocol, TransactionKey, TransactionalId};
 use index::Index;
 use protocol::batch::Decision;
@@ -103,6 +105,24 @@ impl Transactions {
     /// Returns whether the coordinator has no state of transactions.
     pub fn is_empty(&self) -> bool {
         self.producers.is_empty() && self.receipts == Receipts::default()
+    }
+
+    /// Returns whether all open requests can commit without evicting a key that is not archived.
+    pub fn has_room_for_keys(&self) -> bool {
+        self.receipts.headroom() >= REQUESTS_MAX
+    }
+
+    /// Returns the keys that should be archived now, if any.
+    pub fn due_run(&self) -> Vec<RequestKey> {
+        self.receipts.due_run()
+    }
+
+    pub(super) fn archived_keys(&self) -> usize {
+        self.receipts.archived
+    }
+
+    pub(super) fn set_archived_keys(&mut self, count: usize) {
+        self.receipts.archived = count;
     }
 
     /// Returns the last use of the id that has been idle the longest.
@@ -185,6 +205,12 @@ impl Transactions {
             }
             Action::BeginRequest(request) => self.begin_request(&request, context),
             Action::CommitRequest(request) => self.commit_request(request, context),
+            Action::Archive(command) => {
+                if let ArchiveCommand::Add { keys, .. } = command {
+                    self.receipts.mark_archived(&keys);
+                }
+                Ok(Reply::Done)
+            }
         }
     }
 

@@ -4,6 +4,7 @@ use super::apply_limits::{BATCH_BYTES, BATCHES_BYTES_MAX, REQUEST_KEYS_MAX};
 use super::command::RequestKey;
 use crate::error::{Error, ErrorKind};
 use crate::invariants::{CheckResult, Violation, ensure};
+use crate::key_archive::{HEADROOM_KEYS, RUN_KEYS};
 use protocol::api::AppendedBatch;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -22,6 +23,10 @@ pub(super) struct Receipts {
     /// The number of keys at the front of `order` that have lost their batches.
     stripped: usize,
     batches_bytes: usize,
+    /// The number of keys at the front of `order` that are in the archive. A checkpoint stores it
+    /// separately.
+    #[serde(skip)]
+    pub(super) archived: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +58,30 @@ impl Receipts {
             }
             self.order.pop_front().and_then(|oldest| self.by_key.remove(&oldest));
             self.stripped -= 1;
+            self.archived = self.archived.saturating_sub(1);
+        }
+    }
+
+    /// Returns how many keys can be added before one is evicted that is not archived.
+    pub(super) fn headroom(&self) -> usize {
+        REQUEST_KEYS_MAX + self.archived - self.order.len()
+    }
+
+    /// Returns the oldest keys that are not archived, or nothing if there is enough headroom.
+    pub(super) fn due_run(&self) -> Vec<RequestKey> {
+        if self.headroom() >= HEADROOM_KEYS {
+            return Vec::new();
+        }
+        let keys = self.order.iter().skip(self.archived).take(RUN_KEYS);
+        let with_fingerprint =
+            |&key| Some(RequestKey { key, fingerprint: self.by_key.get(&key)?.fingerprint });
+        keys.filter_map(with_fingerprint).collect()
+    }
+
+    /// Records that a result of [`Self::due_run`] is in the archive.
+    pub(super) fn mark_archived(&mut self, run: &[RequestKey]) {
+        for key in run {
+            self.archived += usize::from(self.order.get(self.archived) == Some(&key.key));
         }
     }
 
@@ -90,6 +119,7 @@ impl Receipts {
         let receipts = self.by_key.len();
         ensure!(keys == receipts, "{keys} committed requests have {receipts} receipts");
         ensure!(keys <= REQUEST_KEYS_MAX, "the coordinator remembers {keys} keys");
+        ensure!(self.archived <= keys, "{} of {keys} keys count as archived", self.archived);
         let bytes = self.batches_bytes;
         ensure!(bytes <= BATCHES_BYTES_MAX, "the batches of the receipts take {bytes} bytes");
         Ok(())
@@ -110,7 +140,8 @@ fn bytes_of(batches: &[AppendedBatch]) -> usize {
     batches.iter().map(|batch| batch.topic.len() + BATCH_BYTES).sum()
 }
 
-pub(super) fn key_reused() -> Error {
+/// Returns the error for a key that belongs to another request.
+pub fn key_reused() -> Error {
     let message = "the Idempotency-Key was already used for a transaction with a different body";
     Error::new(ErrorKind::KeyReused, message)
 }

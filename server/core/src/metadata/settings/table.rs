@@ -4,7 +4,7 @@ use super::syntax;
 use crate::config::nearest;
 use crate::config::units::{self, Quantity};
 use crate::error::{Error, ErrorKind};
-use protocol::levels::ACKS_ONE_LEVEL;
+use protocol::levels::{ACKS_ONE_LEVEL, KEY_ARCHIVE_LEVEL};
 
 /// The definition of a topic setting.
 #[derive(Debug)]
@@ -53,6 +53,7 @@ pub(super) const DELETE_RETENTION_MS: &str = "delete.retention.ms";
 pub(super) const FLUSH_MESSAGES: &str = "flush.messages";
 pub(super) const FLUSH_MS: &str = "flush.ms";
 pub(super) const FLUSH_POLICY: &str = "flush.policy";
+pub(super) const IDEMPOTENCY_WINDOW_MS: &str = "idempotency.window.ms";
 pub(super) const KEY_SCHEMA_VALIDATION: &str = "confluent.key.schema.validation";
 pub(super) const LEADER_RACK: &str = "leader.rack";
 pub(super) const LOCAL_RETENTION_BYTES: &str = "local.retention.bytes";
@@ -152,7 +153,8 @@ pub const TABLE: &[Setting] = &[
         default: "86400000",
         documentation: "With cleanup.policy=compact: the minimum time, in milliseconds, that a tombstone (a key \
                         without a value) is retained after it is first compacted, so that consumers that lag \
-                        by less still see the deletion. 0 to 9223372036854775807.",
+                        by less still see the deletion. The default also waits for active groups; a value that is \
+                        set does not. 0 to 9223372036854775807.",
         values: AllowedSettingValues::Number { min: 0, max: LIMIT_MAX },
     },
     Setting {
@@ -176,6 +178,13 @@ pub const TABLE: &[Setting] = &[
                         writing it; flush.ms and flush.messages control flushing), or os (after writing it; \
                         the operating system controls flushing).",
         values: AllowedSettingValues::OneOf(&["always", "interval", "os"]),
+    },
+    Setting {
+        name: IDEMPOTENCY_WINDOW_MS,
+        default: "600000",
+        documentation: "The minimum time, in milliseconds, for which a partition recognizes the retry of a request \
+                        with an Idempotency-Key or a producer id, at any rate of writes. 1000 to 604800000.",
+        values: AllowedSettingValues::Number { min: 1000, max: 604_800_000 },
     },
     Setting {
         name: LEADER_RACK,
@@ -293,6 +302,7 @@ pub const TABLE: &[Setting] = &[
         default: "604800000",
         documentation: "The minimum time that a record is retained, in milliseconds, measured from its append and \
                         not from its timestamp. A segment is deleted once its newest record is older than this. \
+                        The default waits for active groups and unfinished jobs; a value that is set does not. \
                         0 to 9223372036854775807, or -1 for no limit.",
         values: AllowedSettingValues::Limit,
     },
@@ -357,7 +367,11 @@ impl Setting {
 
     /// Returns the feature level that a cluster needs to store the setting.
     pub(super) fn level(&self) -> u32 {
-        if self.name == ACKS_ONE_POLICY { ACKS_ONE_LEVEL } else { 1 }
+        match self.name {
+            ACKS_ONE_POLICY => ACKS_ONE_LEVEL,
+            IDEMPOTENCY_WINDOW_MS => KEY_ARCHIVE_LEVEL,
+            _ => 1,
+        }
     }
 }
 

@@ -5,6 +5,7 @@
 //! cluster can read the checkpoint, also after a rollback.
 
 use crate::compaction::Compactions;
+use crate::key_archive::Runs;
 use crate::partition::copied::CopiedTransactions;
 use crate::partition::losses::AcceptedLosses;
 use crate::partition::transactions::TransactionsCheckpoint;
@@ -27,6 +28,7 @@ pub(super) struct Checkpoint {
     pub(super) copied: CopiedTransactions,
     pub(super) tier: Arc<Tier>,
     pub(super) losses: AcceptedLosses,
+    pub(super) runs: Runs,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -72,18 +74,34 @@ struct CheckpointV6 {
 enum Section {
     KeyStamps(Vec<Option<Stamp>>),
     Losses(AcceptedLosses),
+    /// Requires feature level 8.
+    Archive {
+        runs: Runs,
+        archived: (usize, usize),
+    },
 }
 
 impl Checkpoint {
     pub(super) fn encode(self) -> Vec<u8> {
-        let Self { mut producers, compactions, transactions, mut queues, copied, tier, losses } =
-            self;
+        let Self {
+            mut producers,
+            compactions,
+            transactions,
+            mut queues,
+            copied,
+            tier,
+            losses,
+            runs,
+        } = self;
         let mut sections = Vec::new();
         if !producers.stamps.is_empty() {
             sections.push(Section::KeyStamps(std::mem::take(&mut producers.stamps)));
         }
         if losses != AcceptedLosses::default() {
             sections.push(Section::Losses(losses));
+        }
+        if runs != Runs::default() || producers.archived != (0, 0) {
+            sections.push(Section::Archive { runs, archived: producers.archived });
         }
         let queue_extensions = queues.take_extensions();
         let queue_jobs = queues.take_jobs();
@@ -148,14 +166,18 @@ impl Checkpoint {
         let CheckpointV2 { v1, transactions } = v2;
         let CheckpointV1 { mut producers, compactions } = v1;
         let mut losses = AcceptedLosses::default();
+        let mut runs = Runs::default();
         for section in sections {
             match section {
                 Section::KeyStamps(stamps) => producers.stamps = stamps,
                 Section::Losses(stored) => losses = stored,
+                Section::Archive { runs: stored, archived } => {
+                    (runs, producers.archived) = (stored, archived);
+                }
             }
         }
         queues.set_extensions(queue_extensions);
         queues.set_jobs(queue_jobs);
-        Ok(Self { producers, compactions, transactions, queues, copied, tier, losses })
+        Ok(Self { producers, compactions, transactions, queues, copied, tier, losses, runs })
     }
 }

@@ -69,6 +69,7 @@ impl Survey {
                 | Entry::Queue(_)
                 | Entry::Tier(_)
                 | Entry::ClaimKey(_)
+                | Entry::Archive(_)
                 | Entry::Adopt(_) => {}
             },
             EntryKind::Membership => self.membership = (payload.clone(), tracker.holes),

@@ -10,7 +10,9 @@ impl Table {
     pub(crate) fn check_invariants(&self) -> CheckResult {
         self.check_counts()?;
         self.producers.keys().try_for_each(|id| self.check_producer(*id))?;
-        self.one_shots.keys().try_for_each(|id| self.check_one_shot(*id))
+        self.one_shots.keys().try_for_each(|id| self.check_one_shot(*id))?;
+        self.archived_producers.check(&self.producers_by_age)?;
+        self.archived_keys.check(&self.one_shots_by_age)
     }
 
     /// Checks the table after a batch of the producer `touched`.
@@ -93,6 +95,7 @@ mod tests {
             &[
                 ("0 of 1 producers", |it| it.producers_by_age.clear()),
                 ("0 of 1 keys", |it| it.one_shots_by_age.clear()),
+                ("count as archived", |it| it.archived_keys.len = 1),
                 ("has 1 keys", |it| it.limits.keys_max = 0),
                 ("7 has 0 batches", |it| it.producers.values_mut().next().unwrap().recent.clear()),
                 ("producer 7 is misplaced", |it| it.clock = 0),

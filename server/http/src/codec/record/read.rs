@@ -27,6 +27,8 @@ pub(crate) struct IncomingRecord<'a> {
     pub(crate) deliver_at: Option<i64>,
     /// The key of the record.
     pub(crate) key: Option<&'a [u8]>,
+    /// Whether the key was given as a JSON value, and not as a string.
+    pub(crate) has_json_key: bool,
     /// The value of the record.
     pub(crate) value: Option<&'a [u8]>,
     /// The `key_schema` of a record that has no key.
@@ -41,7 +43,10 @@ impl IncomingRecord<'_> {
     /// Adds the record to a request's append.
     pub(crate) fn push_into(&self, append: &mut Append<'_>) -> Result<(), Error> {
         let Self { partition, timestamp, key, value, headers, .. } = *self;
-        let record = NewRecord { partition, timestamp, key, value };
+        let json_key =
+            key.filter(|_| self.has_json_key && canonical::sorts_keys(append.topic_id()));
+        let sorted = json_key.and_then(canonical::sort_fields);
+        let record = NewRecord { partition, timestamp, key: sorted.as_deref().or(key), value };
         let Some(deliver_at) = self.deliver_at else { return append.push(record, &headers.iter()) };
         let deliver_at = deliver_at.to_string();
         let mut headers: Vec<_> =
@@ -232,6 +237,7 @@ impl<F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> RecordParser<F> {
             timestamp,
             deliver_at,
             key,
+            has_json_key: raw.key.is_some_and(|key| !key.get().starts_with('"')),
             value,
             decoded_key: raw.key_schema.filter(|_| key.is_none()),
             decoded_value: raw.value_schema.filter(|_| value.is_none()),

@@ -154,7 +154,8 @@ enum ValueEncoding {
 /// The result of a produce request.
 #[derive(Serialize, Deserialize, ToSchema)]
 pub(crate) struct Offsets {
-    /// The offset or error of each record, in request order. Errors occur only with status 207.
+    /// The offset or error of each record, in request order. Errors occur only with an error
+    /// status.
     offsets: Vec<OffsetOrError>,
 }
 

@@ -14,7 +14,7 @@ use protocol::Assignor;
 use protocol::api::PlaceView;
 use protocol::path::segment;
 use serde::{Deserialize, Serialize};
-use server_broker::{AUTO_OFFSET_RESET, JoinGroup, Joined, OffsetReset};
+use server_broker::{AT_MOST_ONCE, AUTO_OFFSET_RESET, JoinGroup, Joined, OffsetReset};
 use server_core::coordinator::{
     Delivery, GroupName, InstanceId, MemberAssignment, MemberId, Partitions, Subscription,
 };
@@ -76,14 +76,17 @@ pub(super) struct NewMember {
     /// name takes over the previous assignment without a rebalance.
     #[schema(max_length = 255)]
     instance_id: Option<String>,
-    /// Where to start in partitions without a committed offset. The default, `latest`, starts at
-    /// the end offset at the time of the join and stores that offset for the group. Partitions
-    /// created later are read from their first record.
+    /// Where to start in partitions without a committed offset. Defaults to `earliest`. `latest`
+    /// starts at the end offset at the time of the join and stores that offset for the group.
+    /// Partitions created later are read from their first record.
     #[schema(inline)]
     auto_offset_reset: Option<OffsetReset>,
-    /// Whether each request for records commits the previous delivery. Applies only to
+    /// Whether each request for records commits the delivery that it confirms. Applies only to
     /// `delivery: server`.
     auto_commit: bool,
+    /// Whether records are committed before they are sent. Polls then need no `delivery`, and the
+    /// records of a lost response are skipped.
+    at_most_once: bool,
     /// Whether the member fetches its records itself or the server fetches them for it.
     delivery: Fetches,
     /// A human-readable name for the client.
@@ -108,6 +111,7 @@ impl Default for NewMember {
             instance_id: None,
             auto_offset_reset: None,
             auto_commit: true,
+            at_most_once: false,
             delivery: Fetches::Server,
             client_id: String::new(),
             member_id: None,
@@ -178,6 +182,13 @@ impl NewMember {
             // A member that fetches for itself chooses its own start offset, unless it specifies a
             // reset policy.
             settings.insert(AUTO_OFFSET_RESET.to_owned(), reset.as_str().to_owned());
+        }
+        if self.at_most_once {
+            if !self.auto_commit || self.delivery == Fetches::Client {
+                let message = "at_most_once needs auto_commit and delivery: server";
+                return Err(Error::new(ErrorKind::InvalidRequest, message));
+            }
+            settings.insert(AT_MOST_ONCE.to_owned(), true.to_string());
         }
         let timeout = |ms: Option<u32>| ms.map(|ms| Duration::from_millis(u64::from(ms)));
         Ok(JoinGroup {

@@ -2,7 +2,7 @@
 
 use super::join::Share;
 use crate::auth::RequestPrincipal;
-use crate::derives::{IntoParams, ToSchema};
+use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::extract::{MemberPath, QueryParams};
 use crate::native::topic::TimeParams;
@@ -13,7 +13,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use protocol::api::{MemberView, PlaceView};
 use serde::{Deserialize, Serialize};
-use server_broker::Heartbeat;
+use server_broker::{Confirmation, Heartbeat};
 use server_core::error::{Error, ErrorKind};
 use std::time::Duration;
 
@@ -46,19 +46,6 @@ pub(super) struct Beat {
     /// How long to wait for an assignment change before responding, in milliseconds.
     #[schema(minimum = 0, maximum = 30000)]
     wait_ms: u64,
-}
-
-/// The options for leaving a group.
-#[derive(Debug, Default, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub(super) struct LeaveParams {
-    /// Whether the last delivery of a member with `auto_commit` is committed; true if omitted. Pass
-    /// false if its records were not all processed.
-    commit: Option<bool>,
-    /// The timeout of the request in milliseconds, at most 120000; 30000 if omitted.
-    #[param(minimum = 0, maximum = 120_000)]
-    timeout_ms: Option<u64>,
 }
 
 /// Describes a member.
@@ -110,27 +97,24 @@ pub(super) async fn subscribe(
 }
 
 /// Removes a member from its group and reassigns its partitions immediately.
+///
+/// The records of its last poll are not committed, unless the member has confirmed them.
 #[openapi_macros::operation(
     delete, path = "/v1/groups/{group}/members/{member}", tag = "groups",
     params(
         ("group" = String, Path, description = "The group"),
         ("member" = String, Path, description = "The member"),
-        LeaveParams
+        TimeParams
     ),
     responses((status = 204, description = "The member has left"))
 )]
 pub(super) async fn leave(
     State(state): State<HttpState>,
     MemberPath(group, member): MemberPath,
-    QueryParams(query): QueryParams<LeaveParams>,
+    QueryParams(query): QueryParams<TimeParams>,
 ) -> Result<StatusCode, Error> {
-    let groups = state.broker.groups();
     let deadline = state.deadline(query.timeout_ms)?;
-    if query.commit.unwrap_or(true) {
-        groups.leave(&group, &member, deadline).await?;
-    } else {
-        groups.leave_without_commit(&group, &member, deadline).await?;
-    }
+    state.broker.groups().leave(&group, &member, Confirmation::NOTHING, deadline).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

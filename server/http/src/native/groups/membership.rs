@@ -2,7 +2,7 @@
 //! regardless of how fast the client reads, and removes the member when the connection closes.
 
 use crate::state::HttpState;
-use server_broker::Heartbeat;
+use server_broker::{Confirmation, Heartbeat};
 use server_core::coordinator::{GroupName, MemberId};
 use server_core::error::ErrorKind;
 use std::time::Duration;
@@ -67,7 +67,9 @@ impl Membership {
     async fn leave(&self, state: &HttpState) {
         let Self { group, member, .. } = self;
         let deadline = Instant::now() + REQUEST_TIMEOUT;
-        if let Err(error) = state.broker.groups().leave(group, member, deadline).await {
+        if let Err(error) =
+            state.broker.groups().leave(group, member, Confirmation::NOTHING, deadline).await
+        {
             // The member is removed anyway when its session times out.
             tracing::debug!(%group, %member, %error, "failed to remove the group member of a closed connection");
         }

@@ -10,11 +10,11 @@ use crate::records::{Incarnation, parse_partition_list, topic_partition};
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{StatusCode, Uri};
 use protocol::TopicPartition;
 use protocol::api::CommittedOffset;
 use serde::{Deserialize, Serialize};
-use server_broker::{CommitOffsets, NewOffset};
+use server_broker::{CommitOffsets, Confirmation, NewOffset};
 use server_core::coordinator::{Committer, GroupName, MemberId};
 use server_core::error::{Error, ErrorKind};
 use server_core::security::{Operation, ResourceKind};
@@ -45,8 +45,8 @@ pub(super) struct PartitionFilterParams {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct MemberCommitParams {
-    /// Without offsets, the number of the last delivery that the client received. A later delivery
-    /// is not committed.
+    /// The number of the last delivery that the client has processed. Required unless the body has
+    /// offsets, which take precedence.
     delivery: Option<u64>,
     /// Request timeout in milliseconds, at most 120000. Defaults to 30000.
     #[param(minimum = 0, maximum = 120_000)]
@@ -69,12 +69,11 @@ pub(super) struct Commit {
     generation: Option<u32>,
 }
 
-/// A commit by a member. An empty body commits all records delivered to the member.
+/// A commit by a member. An empty body commits the records up to `delivery`.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct MemberCommit {
-    /// The offsets to store. Defaults to the offsets after all records that the member has
-    /// received.
+    /// The offsets to store. Defaults to the offsets after the records up to `delivery`.
     offsets: Option<Vec<CommitIn>>,
     /// The generation that the member has acknowledged.
     generation: Option<u32>,
@@ -219,7 +218,7 @@ pub(super) async fn delete(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Commits offsets as a member; an empty body commits all records delivered to it.
+/// Commits offsets as a member; an empty body commits the records up to `delivery`.
 #[openapi_macros::operation(
     post, path = "/v1/groups/{group}/members/{member}/offsets", tag = "groups",
     params(
@@ -235,19 +234,25 @@ pub(super) async fn commit_as_member(
     principal: RequestPrincipal,
     MemberPath(group, member): MemberPath,
     QueryParams(query): QueryParams<MemberCommitParams>,
+    uri: Uri,
     JsonBody(MemberCommit { offsets, generation }): JsonBody<MemberCommit>,
 ) -> Result<StatusCode, Error> {
     let deadline = state.deadline(query.timeout_ms)?;
-    match offsets {
-        None => {
+    match (offsets, query.delivery) {
+        (None, Some(number)) => {
             principal.check_member(&state, &group, &member).await?;
-            state
-                .broker
-                .groups()
-                .commit_delivery(&group, &member, query.delivery, deadline)
-                .await?;
+            let confirmation = Confirmation::Delivery(number);
+            state.broker.groups().commit_delivery(&group, &member, confirmation, deadline).await?;
         }
-        Some(offsets) => {
+        (None, None) => {
+            let message = format!(
+                "the commit names no records: send offsets, or POST to {}?delivery=N with the \
+                 `delivery` of the last poll that you have processed",
+                uri.path()
+            );
+            return Err(Error::new(ErrorKind::Unconfirmed, message));
+        }
+        (Some(offsets), _) => {
             let by = Committer::Member { id: member, generation };
             let commit = CommitOffsets {
                 group,

@@ -17,7 +17,8 @@ use futures::stream;
 use protocol::TopicPartition;
 use serde_json::json;
 use server_broker::{
-    CommitOffsets, Freshness, LogEnds, NewOffset, Poll, Polled, PolledPartition, ReadSource, SeekTo,
+    CommitOffsets, Confirmation, Freshness, Gaps, LogEnds, NewOffset, Poll, Polled,
+    PolledPartition, ReadSource, SeekTo,
 };
 use server_core::client_limits::{Budget, ConcurrencyPermit, ResponseBuffer};
 use server_core::coordinator::resets::{LaterResets, ResetMark};
@@ -62,8 +63,8 @@ pub(super) struct GroupStream {
     pub(super) resumed_reset: Option<ResetMark>,
     /// The auto-commit state, or `None` if auto-commit is off.
     pub(super) auto_commit: Option<AutoCommit>,
-    /// The number of the last delivery that the stream accepted.
-    pub(super) delivery: Option<u64>,
+    /// The last delivery that the stream accepted.
+    pub(super) confirmation: Confirmation,
     /// The term of the coordinator that made the last delivery.
     pub(super) coordinator_term: Option<u64>,
     /// The maximum size of a page, in bytes.
@@ -166,7 +167,8 @@ impl GroupStream {
             member: self.member.clone(),
             wait: if commit_pending { heartbeat.min(COMMIT_INTERVAL) } else { heartbeat },
             bytes_max: self.bytes_max,
-            delivered: self.delivery,
+            confirmation: self.confirmation,
+            gaps: Gaps::Report(self.received()),
         };
         let bounds = PageBounds {
             records_max: self.records_left,
@@ -206,10 +208,7 @@ impl GroupStream {
         }
         let event = self.assignment_event(&assignment);
         self.reported = Some(assignment);
-        self.delivery = Some(delivered.number);
-        if let Some(receipt) = delivered.receipt {
-            self.tracker.hand_over(receipt);
-        }
+        self.confirmation = Confirmation::Delivery(delivered.number);
         self.records_left = self.records_left.saturating_sub(records);
         self.position = position;
         self.retain_assigned();
@@ -231,6 +230,13 @@ impl GroupStream {
                 chunk.freeze()
             }),
         })
+    }
+
+    /// Returns the offsets below which the client has the records. A new member or coordinator
+    /// starts at the committed offsets, which may be lower.
+    fn received(&self) -> Positions {
+        let all = self.resume_from.iter().chain(&self.position);
+        all.map(|(at, next)| (at.clone(), *next)).collect()
     }
 
     /// Returns the latest reset, and the positions in `resume_from` that resets have overruled.

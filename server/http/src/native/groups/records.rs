@@ -2,6 +2,7 @@
 //!
 //! A delivery has a number. A client confirms a delivery by sending that number with its next
 //! request. An older number means that a response was lost, and those records are delivered again.
+//! Without a number, the server cannot tell, so it refuses the request.
 
 use crate::auth::RequestPrincipal;
 use crate::codec::media::MediaType;
@@ -18,7 +19,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use axum::response::Response;
 use bytes::BufMut;
 use serde::{Deserialize, Serialize};
-use server_broker::{Delivered, Poll};
+use server_broker::{Confirmation, Delivered, Gaps, Poll};
 use server_core::error::{Error, ErrorKind};
 use std::io::Write;
 
@@ -47,10 +48,9 @@ pub(super) struct PollParams {
     /// Maximum number of records to return.
     #[param(minimum = 1)]
     max_records: Option<u64>,
-    /// The number of the last delivery that the client received. If the server has made a later
-    /// delivery, that one was lost and its records are delivered again. If omitted, the last
-    /// delivery counts as received if its response was written completely, even to a proxy. Pass 0
-    /// in the first poll.
+    /// The number of the last delivery that the client has processed, or 0 in the first poll. If
+    /// the server has made a later delivery, its records are delivered again. If omitted, the poll
+    /// fails with 40011 while a delivery is neither confirmed nor committed.
     delivery: Option<u64>,
     /// The client's rack. A node in that rack reads from an in-sync replica in the rack, which may
     /// be slightly behind the leader. In every other case the leader serves the read.
@@ -98,8 +98,9 @@ impl PollParams {
 /// Polls for records from the partitions assigned to a member.
 ///
 /// The request counts as a heartbeat and takes part in rebalances. If the member joined with
-/// `auto_commit`, it also commits the previous delivery. Responds as soon as records are available,
-/// or without records after `wait_ms`.
+/// `auto_commit`, it also commits the delivery that it confirms. Responds as soon as records are
+/// available, or without records after `wait_ms`. If retention or a trim has removed records that
+/// the group had not read, one poll fails with 41601, and the next continues after them.
 #[openapi_macros::operation(
     get, path = "/v1/groups/{group}/members/{member}/records", tag = "groups",
     params(
@@ -135,7 +136,8 @@ pub(super) async fn poll(
         member,
         wait: state.wait(query.wait_ms.unwrap_or(0))?,
         bytes_max: PollParams::bytes_max(query.max_bytes, &state)?,
-        delivered: query.delivery,
+        confirmation: query.delivery.map_or(Confirmation::Missing, Confirmation::Delivery),
+        gaps: Gaps::REPORT,
     };
     let bounds = PageBounds {
         records_max: query.max_records.unwrap_or(u64::MAX),
@@ -144,8 +146,9 @@ pub(super) async fn poll(
     };
     let source = state.broker.replicas().read_source(query.rack.as_deref());
     let limits = PageLimits { media, bounds, budget };
-    let Delivered { answer: page, number: delivery, receipt } =
-        poll_page(&state, &principal, poll, source, limits, query.decode).await?;
+    let polled = poll_page(&state, &principal, poll, source, limits, query.decode).await;
+    let Delivered { answer: page, number: delivery, .. } =
+        polled.map_err(|error| with_remedy(error, &uri))?;
     let generation = page.generation;
     state.metrics.record_fetch(page.records, page.buf.len());
     let idle = page.idle.iter().filter(|_| media == MediaType::Json);
@@ -154,15 +157,25 @@ pub(super) async fn poll(
     let next = NextPoll::new(&uri, delivery);
     let body = finish_body(media, page, &next, &held_back);
     let mut response = with_content_type(media.name(), body);
-    if let Some(receipt) = receipt {
-        response.extensions_mut().insert(receipt);
-    }
     let response_headers = response.headers_mut();
     response_headers.insert(GENERATION, generation.into());
     next.add_headers(response_headers);
     response_headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response_headers.insert(header::VARY, HeaderValue::from_static("accept"));
     Ok(response)
+}
+
+/// Adds the URL to use to the error for a poll without `delivery`.
+fn with_remedy(mut error: Error, uri: &Uri) -> Error {
+    if error.kind == ErrorKind::Unconfirmed {
+        error.message = format!(
+            "{}: poll the path in `next` of the last response that you have processed, or {} to \
+             receive those records again",
+            error.message,
+            NextPoll::new(uri, 0).target
+        );
+    }
+    error
 }
 
 /// Wraps the rendered records in the envelope of the media type.

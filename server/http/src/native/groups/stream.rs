@@ -32,7 +32,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
 use serde::Deserialize;
-use server_broker::{JoinGroup, Joined, OffsetReset};
+use server_broker::{Confirmation, JoinGroup, Joined, OffsetReset};
 use server_core::client_limits::Budget;
 use server_core::coordinator::resets::ResetMark;
 use server_core::coordinator::{Delivery, GroupName, InstanceId};
@@ -58,7 +58,7 @@ pub(super) struct StreamParams {
     topic_pattern: Option<String>,
     /// Exclude topics whose full name matches this pattern from the subscription.
     exclude_pattern: Option<String>,
-    /// Where to start in partitions without a committed offset. Defaults to `latest`.
+    /// Where to start in partitions without a committed offset. Defaults to `earliest`.
     #[param(inline)]
     auto_offset_reset: Option<OffsetReset>,
     /// Whether a page is committed once it has been completely written to the connection. Defaults
@@ -147,9 +147,10 @@ pub(super) async fn stream(
     let auto_commit = query.auto_commit.unwrap_or(false).then(AutoCommit::new);
     let decoder = PageDecoder::new(query.decode, &state);
     let source = state.broker.replicas().read_source(query.rack.as_deref());
+    // Only a client that asks for it continues in a recreated topic.
+    let resets = query.auto_offset_reset == Some(OffsetReset::Earliest);
     let join = principal.attach_origin(query.into_join(group.clone())?);
     principal.check_subscription(&join.subscription)?;
-    let resets = join.auto_offset_reset == OffsetReset::Earliest;
     let (resume_from, topics) = resume::current_positions(&state, &principal, &last_event, resets)?;
     // A static member stays in the group after a disconnect, so that it can return to its
     // assignment.
@@ -170,7 +171,7 @@ pub(super) async fn stream(
         resumed_reset: last_event.reset,
         resume_from,
         auto_commit,
-        delivery: None,
+        confirmation: Confirmation::NOTHING,
         coordinator_term: None,
         bytes_max,
         records_left: records_max,

@@ -13,7 +13,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use protocol::path::segment;
 use serde::{Deserialize, Serialize};
-use server_broker::{JoinGroup, OffsetReset};
+use server_broker::{Confirmation, JoinGroup, OffsetReset};
 use server_core::coordinator::{Delivery, MemberId, Subscription};
 use server_core::error::{Error, ErrorKind};
 use std::collections::BTreeMap;
@@ -144,7 +144,7 @@ impl NewInstance {
         let name = name.unwrap_or_else(|| format!("rest-consumer-{}", Uuid::new_v4()));
         let lower = |text: Option<String>| text.map(|text| text.to_ascii_lowercase());
         let auto_offset_reset = match lower(self.auto_offset_reset).as_deref() {
-            None => OffsetReset::default(),
+            None => OffsetReset::Latest,
             Some(name) => OffsetReset::from_name(name).map_err(|_none| {
                 invalid_option("auto.offset.reset", &name, "earliest, latest, none")
             })?,
@@ -251,13 +251,9 @@ pub(super) async fn delete(
     InstancePath { group, member }: InstancePath,
     QueryParams(options): QueryParams<DeleteParams>,
 ) -> Result<StatusCode, Error> {
-    let groups = state.broker.groups();
-    let deadline = state.deadline(None)?;
-    let result = if options.commit.unwrap_or(true) {
-        groups.leave(&group, &member, deadline).await
-    } else {
-        groups.leave_without_commit(&group, &member, deadline).await
-    };
-    result.map_err(v2_error)?;
+    let commits = options.commit.unwrap_or(true);
+    let confirmation = if commits { Confirmation::Connection } else { Confirmation::NOTHING };
+    let left = state.broker.groups().leave(&group, &member, confirmation, state.deadline(None)?);
+    left.await.map_err(v2_error)?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -13,7 +13,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use protocol::api::PlaceView;
 use serde::{Deserialize, Serialize};
-use server_broker::{CommitOffsets, NewOffset};
+use server_broker::{CommitOffsets, Confirmation, NewOffset};
 use server_core::coordinator::Committer;
 use server_core::error::{Error, ErrorKind};
 use server_core::security::Operation;
@@ -39,8 +39,9 @@ struct OffsetIn {
     topic: String,
     /// The number of the partition within its topic.
     partition: u32,
-    /// The offset to commit.
-    offset: u64,
+    /// The offset to commit. As the last processed offset, -1 stands for the start of the
+    /// partition.
+    offset: i64,
     /// Arbitrary text to store with the offset.
     #[serde(default)]
     metadata: Option<String>,
@@ -99,12 +100,12 @@ struct CommittedIn {
     metadata: String,
 }
 
-fn parse_offsets(offsets: Vec<OffsetIn>, increment: u64) -> Result<Vec<NewOffset>, Error> {
+fn parse_offsets(offsets: Vec<OffsetIn>, increment: i64) -> Result<Vec<NewOffset>, Error> {
     let convert = |entry: OffsetIn| {
-        let offset =
-            entry.offset.checked_add(increment).filter(|next| i64::try_from(*next).is_ok());
+        let offset = entry.offset.checked_add(increment).and_then(|next| u64::try_from(next).ok());
         let offset = offset.ok_or_else(|| {
-            let message = format!("offset {} exceeds the largest possible offset", entry.offset);
+            let message =
+                format!("offset {} is outside the range of possible offsets", entry.offset);
             Error::new(ErrorKind::InvalidRequest, message)
         })?;
         let at = topic_partition(&entry.topic, entry.partition)?;
@@ -149,10 +150,12 @@ pub(super) async fn commit(
     let (offsets, response) = match (offsets, partitions) {
         (None, None) => {
             principal.check_member(&state, &group, &member).await.map_err(v2_error)?;
+            let confirmation =
+                query.delivery.map_or(Confirmation::Connection, Confirmation::Delivery);
             let result = state
                 .broker
                 .groups()
-                .commit_delivery(&group, &member, query.delivery, deadline)
+                .commit_delivery(&group, &member, confirmation, deadline)
                 .await;
             return result.map(|()| response).map_err(v2_error);
         }

@@ -19,7 +19,7 @@ use axum::response::Response;
 use bytes::{BufMut, BytesMut};
 use protocol::api::MemberView;
 use serde::Deserialize;
-use server_broker::{Delivered, Poll, ReadSource};
+use server_broker::{Confirmation, Delivered, Gaps, Poll, ReadSource};
 use server_core::error::{Error, ErrorKind};
 
 /// The query parameters of a poll. Values above the node's limits are clamped.
@@ -29,7 +29,8 @@ pub(super) struct PollParams {
     /// How long to wait for a record, in milliseconds. If omitted or negative, the instance's
     /// `consumer.request.timeout.ms` applies.
     timeout: Option<i64>,
-    /// Maximum bytes of batches, measured as stored. 1048576 if omitted or not positive.
+    /// The response ends with the record that reaches this size. If omitted or not positive, it has
+    /// about 1048576 bytes of stored batches.
     max_bytes: Option<i64>,
     /// The `Delivery` header of the last response that the client received, or 0. The records of a
     /// later response are delivered again.
@@ -82,11 +83,12 @@ pub(super) async fn poll(
         member,
         wait: fetch_limits::wait(&state, &[query.timeout, configured_ms]),
         bytes_max: fetch_limits::bytes_max(&state, query.max_bytes),
-        delivered: query.delivery,
+        confirmation: query.delivery.map_or(Confirmation::Connection, Confirmation::Delivery),
+        gaps: Gaps::Skip,
     };
     let bounds = PageBounds {
         records_max: u64::MAX,
-        page_bytes_max: state.limits.page_bytes_max,
+        page_bytes_max: fetch_limits::page_bytes_max(&state, query.max_bytes),
         decompressed_bytes_max: state.limits.inflated_bytes_max,
     };
     let limits = PageLimits { media: format, bounds, budget };

@@ -13,7 +13,7 @@ use crate::state::Client;
 use protocol::kafka::consumer_group_heartbeat::{Assignment, Request, Response, TopicPartitions};
 use protocol::kafka::{ErrorCode, Nullable};
 use protocol::{Assignor, TopicName, TopicPartition};
-use server_broker::{FIRST_EPOCH, Heartbeat, Identity, JoinGroup, OffsetReset};
+use server_broker::{Confirmation, FIRST_EPOCH, Heartbeat, Identity, JoinGroup, OffsetReset};
 use server_core::coordinator::limits::TIMEOUT_MS_MIN;
 use server_core::coordinator::name::NAME_BYTES_MAX;
 use server_core::coordinator::{
@@ -81,7 +81,10 @@ async fn try_heartbeat(
     let member_id = Some(id.to_string());
     let epoch = request.member_epoch;
     if epoch == LEAVE_EPOCH {
-        groups.leave(&group, &id, deadline).await.map_err(|error| heartbeat_error(&error))?;
+        groups
+            .leave(&group, &id, Confirmation::NOTHING, deadline)
+            .await
+            .map_err(|error| heartbeat_error(&error))?;
     }
     if epoch == STATIC_LEAVE_EPOCH {
         leave_temporarily(client, &group, &id).await;

@@ -1,0 +1,173 @@
+//! Calls to all coordinators about the groups that read a topic.
+
+use super::ConsumerGroups;
+use super::coordinator::{CoordinatorContext, now_ms};
+use super::request::starts_at_earliest;
+use crate::replicas::READ_TIMEOUT;
+use crate::routing::{Call, NotServed, Serve, Target, declare_call, plain_messages};
+use futures::{StreamExt, TryStreamExt, stream};
+use protocol::levels::ADDED_STARTS_LEVEL;
+use protocol::{PartitionId, TopicName, TopicPartition};
+use raft::Offset;
+use serde::{Deserialize, Serialize};
+use server_core::coordinator::readers::{self, Holds};
+use server_core::coordinator::{Command, OffsetCommit, Topics};
+use server_core::error::{Error, ErrorKind};
+use server_core::fan_out::{FanOut, join_all};
+use server_core::tasks::boxed;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+/// The period in which a group must have been active to hold records: the default `retention.ms`.
+const ACTIVE_PERIOD_MS: i64 = 7 * 24 * 3_600_000;
+/// The maximum number of groups whose start offsets are proposed concurrently.
+const GROUPS_IN_FLIGHT_MAX: usize = 16;
+
+/// Requests the offsets that a coordinator's groups hold in some partitions.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct GetHolds(BTreeMap<TopicPartition, Uuid>);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct CoordinatorHolds(Holds);
+
+/// Stores offset 0 in the partitions that are about to be added to a topic, for each group of a
+/// coordinator that reads it. It replaces no offset, so it can be repeated and reordered.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct StartAddedPartitions {
+    topic: TopicName,
+    topic_id: Uuid,
+    added: Range<u32>,
+    metadata_revision: u64,
+}
+
+plain_messages!(GetHolds, CoordinatorHolds, StartAddedPartitions);
+
+declare_call!(GetHolds => CoordinatorHolds, 60, Safe);
+declare_call!(StartAddedPartitions => (), 61, Safe);
+
+impl ConsumerGroups {
+    /// Returns what all groups hold in `partitions`. Fails unless every coordinator responds.
+    #[boxed]
+    pub(crate) async fn holds(
+        &self,
+        partitions: BTreeMap<TopicPartition, Uuid>,
+    ) -> Result<Holds, Error> {
+        let mut all = Holds::new();
+        let deadline = Instant::now() + READ_TIMEOUT;
+        for reply in self.call_coordinators(GetHolds(partitions), deadline).await {
+            for (at, hold) in reply?.0 {
+                if all.get(&at).is_none_or(|lowest| hold < *lowest) {
+                    all.insert(at, hold);
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    /// Makes the groups that read a topic start at the first record of the partitions that it gets
+    /// when it grows to `count`. This precedes the growth, because a Kafka client that finds no
+    /// offset starts at the end.
+    #[boxed]
+    pub(crate) async fn start_added_partitions(
+        &self,
+        name: &TopicName,
+        count: u32,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let image = self.router.image();
+        let topic = image.topic(name)?;
+        let added = topic.partition_count()..count;
+        // The growth itself reports an invalid count.
+        if added.is_empty() || image.check_partition_count(count).is_err() {
+            return Ok(());
+        }
+        let (topic, topic_id, metadata_revision) = (name.clone(), topic.id, image.revision());
+        let call = StartAddedPartitions { topic, topic_id, added, metadata_revision };
+        let replies = self.call_coordinators(call, deadline).await;
+        // A coordinator of an earlier release does not know the call.
+        let failure = replies.into_iter().find_map(Result::err);
+        failure.filter(|_| image.has_level(ADDED_STARTS_LEVEL)).map_or(Ok(()), |error| {
+            let message = format!(
+                "no partitions were added, because the consumer groups of topic {name} could not \
+                 be prepared for them: {error}"
+            );
+            let is_full = error.kind == ErrorKind::GroupFull;
+            Err(Error::new(if is_full { error.kind } else { ErrorKind::NotReady }, message))
+        })
+    }
+
+    /// Sends a call to every coordinator.
+    pub(super) async fn call_coordinators<C: Call>(
+        &self,
+        call: C,
+        deadline: Instant,
+    ) -> Vec<Result<C::Reply, Error>>
+    where
+        Self: Serve<C>,
+    {
+        let image = self.router.image();
+        let targets: Vec<_> =
+            image.coordinators().map(|(name, it)| Target::from_placement(name, it)).collect();
+        let calls =
+            targets.iter().map(|it| Box::pin(self.router.route(self, it, call.clone(), deadline)));
+        join_all(calls.collect::<Vec<_>>()).await
+    }
+}
+
+impl Serve<GetHolds> for ConsumerGroups {
+    async fn serve(
+        &self,
+        target: &Target,
+        GetHolds(partitions): GetHolds,
+        deadline: Instant,
+    ) -> Result<CoordinatorHolds, NotServed> {
+        let coordinator = self.coordinator(target.group)?;
+        let context =
+            CoordinatorContext { groups: self, coordinator: &coordinator, target, deadline };
+        context.confirm_leadership().await?;
+        let topics = Topics::of(&self.router.image());
+        let since_ms = self.cluster.now_ms().saturating_sub(ACTIVE_PERIOD_MS);
+        Ok(CoordinatorHolds(coordinator.groups.with_groups(|groups| {
+            readers::holds(groups, &topics, &partitions, since_ms, starts_at_earliest)
+        })))
+    }
+}
+
+impl Serve<StartAddedPartitions> for ConsumerGroups {
+    async fn serve(
+        &self,
+        target: &Target,
+        StartAddedPartitions { topic, topic_id, added, metadata_revision }: StartAddedPartitions,
+        deadline: Instant,
+    ) -> Result<(), NotServed> {
+        let coordinator = self.coordinator(target.group)?;
+        let context =
+            CoordinatorContext { groups: self, coordinator: &coordinator, target, deadline };
+        context.confirm_leadership().await?;
+        let topics = self.topics_since(metadata_revision).await;
+        let mut names =
+            coordinator.groups.with_groups(|it| readers::readers_of(it, &topics, &topic, topic_id));
+        names.retain(|name| self.check_not_queue(name).is_ok());
+        let start = |number| OffsetCommit {
+            partition: TopicPartition::new(topic.clone(), PartitionId(number)),
+            topic_id,
+            offset: Offset::ZERO,
+            leader_epoch: None,
+            metadata: String::new(),
+        };
+        let starts: Vec<_> = added.map(start).collect();
+        let stored = stream::iter(names).map(|group| {
+            let starts = starts.clone();
+            let command = Command::Begin { group, starts, metadata_revision, at_ms: now_ms() };
+            async move {
+                match context.execute(&command).await {
+                    Err(NotServed::Failed(it)) if it.kind == ErrorKind::UnknownGroup => Ok(()),
+                    result => result.map(drop),
+                }
+            }
+        });
+        stored.in_any_order(GROUPS_IN_FLIGHT_MAX).try_collect().await
+    }
+}

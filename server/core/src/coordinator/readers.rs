@@ -1,0 +1,182 @@
+//! Which groups read a topic, and which of its records they still need.
+//!
+//! A group *holds* a partition from its committed offset on, so that default retention waits for
+//! it:
+//!
+//! | the group | holds the partition |
+//! |---|---|
+//! | has members that subscribe to the topic | yes |
+//! | has only other members | if it has committed there within the period |
+//! | has no members | if it has committed there, or its last member has left, within the period |
+//!
+//! Without a committed offset, the group holds the whole partition while it is assigned to a member
+//! that starts at the first record.
+
+use super::group::Group;
+use super::groups::Groups;
+use super::member::MemberSpec;
+use super::name::GroupName;
+use super::subscription::{Resolver, Subscription};
+use super::target::Topics;
+use protocol::{TopicName, TopicPartition};
+use std::collections::{BTreeMap, BTreeSet};
+use uuid::Uuid;
+
+/// For each partition, the lowest offset that a group holds, and that group.
+pub type Holds = BTreeMap<TopicPartition, (u64, GroupName)>;
+
+/// Returns the holds in `partitions`, each of which has the id of its topic. The period began at
+/// `active_since_ms`.
+pub fn holds(
+    groups: &Groups,
+    topics: &Topics,
+    partitions: &BTreeMap<TopicPartition, Uuid>,
+    active_since_ms: i64,
+    starts_at_earliest: impl Fn(&MemberSpec) -> bool,
+) -> Holds {
+    let mut holds = Holds::new();
+    for (name, group, offsets) in groups.iter() {
+        let mut hold = |at: &TopicPartition, offset: u64| {
+            if holds.get(at).is_none_or(|(lowest, _)| offset < *lowest) {
+                holds.insert(at.clone(), (offset, name.clone()));
+            }
+        };
+        let rows = offsets.iter().filter(|(at, it)| partitions.get(at) == Some(&it.topic_id));
+        let mut rows = rows.peekable();
+        if rows.peek().is_some() {
+            let classic = groups.classic(name).ok();
+            let has_members =
+                group.members().len() > 0 || classic.is_some_and(|it| !it.members.is_empty());
+            let left_at_ms = group.emptied_at_ms().max(classic.and_then(|it| it.emptied_at_ms));
+            let in_use = topics_in_use(groups, name, topics);
+            for (at, stored) in rows {
+                let is_in_use = match &in_use {
+                    Some(in_use) => in_use.contains(at.topic.as_str()),
+                    None => has_members || left_at_ms >= Some(active_since_ms),
+                };
+                if is_in_use || stored.committed_at_ms >= active_since_ms {
+                    hold(at, stored.offset.get());
+                }
+            }
+        }
+        for (_, member) in group.members().filter(|(_, it)| starts_at_earliest(it.spec())) {
+            for (at, id) in member.target().iter().filter_map(|at| partitions.get_key_value(at)) {
+                if offsets.get(at).is_none_or(|stored| stored.topic_id != *id) {
+                    hold(at, 0);
+                }
+            }
+        }
+    }
+    holds
+}
+
+/// Returns the groups that have committed in a topic or subscribe to it.
+pub fn readers_of(groups: &Groups, topics: &Topics, topic: &TopicName, id: Uuid) -> Vec<GroupName> {
+    let readers = groups.iter().filter(|(name, _, offsets)| {
+        offsets.iter().any(|(at, stored)| at.topic == *topic && stored.topic_id == id)
+            || topics_in_use(groups, name, topics).is_some_and(|it| it.contains(topic.as_str()))
+    });
+    readers.map(|(name, ..)| name.clone()).collect()
+}
+
+/// Returns the topics that some member subscribes to, claims or owns. Returns `None` for a group
+/// without members, or whose members are not consumers.
+pub(super) fn topics_in_use(
+    groups: &Groups,
+    name: &GroupName,
+    topics: &Topics,
+) -> Option<BTreeSet<String>> {
+    match groups.classic(name) {
+        Ok(classic) if !classic.members.is_empty() => classic.topics_in_use(),
+        Ok(_) | Err(_) => subscribed_topics(groups.group(name).ok()?, topics),
+    }
+}
+
+fn subscribed_topics(group: &Group, topics: &Topics) -> Option<BTreeSet<String>> {
+    let mut resolver = Resolver::new(&topics.shapes);
+    let mut in_use = BTreeSet::new();
+    for (_, member) in group.members() {
+        let subscription = &member.spec().subscription;
+        in_use.extend(resolver.resolve(subscription));
+        in_use.extend(member.owned().iter().map(|partition| partition.topic.clone()));
+        if let Subscription::Manual(claims) = subscription {
+            in_use.extend(claims.iter().map(|partition| partition.topic.clone()));
+        }
+    }
+    (group.members().len() > 0).then(|| in_use.iter().map(ToString::to_string).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::coordinator::fixtures::{commit_at, group, join, member, spec, topics, tp};
+    use crate::coordinator::{Command, planner};
+
+    const PERIOD_START_MS: i64 = 100;
+
+    fn catalog() -> Topics {
+        topics(1, &[("t", 1), ("u", 1)])
+    }
+
+    fn after(commands: Vec<Command>) -> Groups {
+        let mut groups = Groups::default();
+        for command in commands {
+            groups.apply(command).unwrap();
+        }
+        groups
+    }
+
+    fn held(groups: &Groups, starts_at_earliest: bool) -> Option<(u64, String)> {
+        let partitions = [(tp("t", 0), Uuid::nil())].into();
+        let all = holds(groups, &catalog(), &partitions, PERIOD_START_MS, |_| starts_at_earliest);
+        all.into_values().next().map(|(offset, name)| (offset, name.to_string()))
+    }
+
+    #[test]
+    fn only_a_group_that_was_active_in_the_period_holds_a_partition() {
+        let commit = |at_ms| commit_at("g", "t", 5, at_ms);
+        let reader = |topic| join("g", spec("m", &[topic]));
+        let leave = |at_ms| Command::Leave { group: group("g"), member: member("m"), at_ms };
+        for (commands, holds) in [
+            (vec![commit(99)], false),
+            (vec![commit(100)], true),
+            (vec![commit(0), reader("t")], true),
+            (vec![commit(0), reader("u")], false),
+            (vec![commit(100), reader("u")], true),
+            (vec![commit(0), reader("t"), leave(99)], false),
+            (vec![commit(0), reader("t"), leave(100)], true),
+            (vec![commit(0), commit_at("g", "u", 1, 100)], false),
+        ] {
+            let expected = holds.then(|| (5, "g".to_owned()));
+            assert_eq!(held(&after(commands.clone()), false), expected, "{commands:?}");
+        }
+    }
+
+    #[test]
+    fn the_slowest_active_group_holds_a_partition() {
+        let commits = [("a", 7, 100), ("b", 3, 100), ("c", 5, 100), ("abandoned", 1, 0)];
+        let commits = commits.map(|(name, offset, at_ms)| commit_at(name, "t", offset, at_ms));
+        assert_eq!(held(&after(commits.into()), false), Some((3, "b".to_owned())));
+    }
+
+    #[test]
+    fn a_member_without_an_offset_holds_the_log_only_if_it_starts_at_the_first_record() {
+        let mut groups = after(vec![join("g", spec("m", &["t"]))]);
+        let target = planner::due(groups.group(&group("g")).unwrap(), &catalog()).unwrap();
+        groups.apply(Command::Assign { group: group("g"), target }).unwrap();
+        assert_eq!(held(&groups, true), Some((0, "g".to_owned())));
+        assert_eq!(held(&groups, false), None);
+    }
+
+    #[test]
+    fn a_group_reads_the_topics_in_which_it_has_offsets_or_members() {
+        let groups = after(vec![
+            commit_at("stopped", "t", 1, 0),
+            commit_at("other", "u", 1, 0),
+            join("running", spec("m", &["t"])),
+        ]);
+        let readers = |id| readers_of(&groups, &catalog(), &tp("t", 0).topic, id);
+        assert_eq!(readers(Uuid::nil()), [group("running"), group("stopped")]);
+        assert_eq!(readers(Uuid::max()), [group("running")]);
+    }
+}
