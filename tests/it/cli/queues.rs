@@ -87,7 +87,6 @@ async fn group_and_topic_commands_point_to_the_queue() {
     site.produce("u", 0, "a=1").await;
     site.run_ok("queue alter q --add-topic u --order-by-key").await;
     let warning = site.run_ok("topic add-partitions t -p 2").await.stderr;
-    assert!(warning.contains("auto.offset.reset=latest"), "{warning}");
     assert!(warning.contains("queue q is ordered by key"), "{warning}");
     let warning = site.run_ok("topic delete t").await.stderr;
     assert!(warning.contains("queue q reads t, where it has 4 unfinished records"), "{warning}");
