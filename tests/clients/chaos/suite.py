@@ -26,14 +26,14 @@ from samples import BUILD, EXAMPLES, build_samples
 # Programs share a run only if their findings differ in kind, so each finding has one source.
 # Another program's requests would hide that `one_address` uses a single node.
 MISTAKE_RUNS = [
-    {"retry_without_key": "duplicates", "poll_without_delivery": "skipped"},
+    {"retry_without_key": "duplicates", "at_most_once": "skipped"},
     {"no_idempotence": "duplicates", "no_retry": "gave-up", "commit_high_watermark": "skipped"},
     {"one_address": "one-address"},
 ]
 MISTAKES = {name: kind for run in MISTAKE_RUNS for name, kind in run.items()}
 REMEDIES = {
     "retry_without_key": "its own Idempotency-Key",
-    "poll_without_delivery": "`delivery`",
+    "at_most_once": "`delivery`",
     "no_idempotence": "enable.idempotence",
     "no_retry": "Retry with",
     "commit_high_watermark": "Commit the offset after",
@@ -90,7 +90,7 @@ class Run:
                 confirm_exactly_once(directory, name, topic)
 
     def execute(self, ottla: str, build: Path, reports: Path) -> None:
-        label = "+".join(self.names) if self.has_mistakes else "samples"
+        label = "+".join(self.names) if self.has_mistakes or self.names[0] not in SAMPLES else "samples"
         directory = Path(tempfile.mkdtemp(prefix=f"{label}-{self.seed}-", dir=reports))
         began, facts = time.monotonic(), []
         try:

@@ -1,4 +1,4 @@
-"""Polls without `delivery`, so its commits cover lost responses. Prints each record's position."""
+"""Joins with `at_most_once`, so it skips the records of lost responses. Prints each record's position."""
 
 import json
 import os
@@ -23,11 +23,10 @@ member = None
 while True:
     try:
         if member is None:
-            join = {"topics": [topic], "instance_id": "worker", "auto_offset_reset": "earliest", "auto_commit": False}
+            join = {"topics": [topic], "instance_id": "worker", "at_most_once": True}
             member = f"{members}/{call(members, join)['member_id']}"
         for record in call(f"{member}/records?wait_ms=1000")["records"]:
             print(record["partition"], record["offset"], flush=True)
-        call(f"{member}/offsets", {})
     except (OSError, HTTPException) as error:
         print(f"retrying: {error}", file=sys.stderr)
         if isinstance(error, HTTPError) and error.code in (404, 409):
