@@ -17,11 +17,20 @@ from pathlib import Path
 from threading import Event
 from typing import Any
 
+from harness.proxy import ReverseProxy, documented
 from samples import api, command
 
 HERE = Path(__file__).resolve().parent
 DRAIN_SECONDS = 90
 FEED_INTERVAL_SECONDS = 3
+# The programs in naive/: the variable with their addresses, and whether they have a queue worker.
+NAIVE = {
+    "curl": ("OTTLA_URL", True),
+    "module": ("OTTLA_URLS", True),
+    "cli": ("OTTLA_SERVER", False),
+    "librdkafka": ("KAFKA_BOOTSTRAP_SERVERS", True),
+    "aio": ("KAFKA_BOOTSTRAP_SERVERS", False),
+}
 
 
 def start(name: str, arguments: list[str], **options: Any) -> subprocess.Popen[bytes]:
@@ -29,8 +38,28 @@ def start(name: str, arguments: list[str], **options: Any) -> subprocess.Popen[b
         return subprocess.Popen(arguments, stdin=subprocess.PIPE, stdout=out, stderr=err, bufsize=0, **options)
 
 
+def naive_command(client: str, role: str, address: str, name: str) -> list[str]:
+    [program] = HERE.glob(f"naive/{client}.*")
+    interpreter = [sys.executable, "-Bu"] if program.suffix == ".py" else ["bash"]
+    return [*interpreter, str(program), role, address, name]
+
+
+def naive_roles(name: str) -> dict[str, list[str]]:
+    client, route = name.split("-")
+    variable, has_worker = NAIVE[client]
+    address = os.environ[variable]
+    if route == "nginx":
+        address = ReverseProxy("nginx", os.environ["OTTLA_URLS"].split(","), documented("nginx")[0], process_group=0).url
+    # A share consumer creates its own queue.
+    if has_worker and client != "librdkafka":
+        api(os.environ["OTTLA_URL"].removeprefix("http://"), "PUT", f"/v1/queues/{name}-work", {"topics": [name]})
+    roles = ["produce", "consume", "work"] if has_worker else ["produce", "consume"]
+    return {role: naive_command(client, role, address, name) for role in roles}
+
+
 def host_mistakes(names: list[str]) -> None:
     """Runs until SIGTERM ends the whole process group, possibly in the middle of a request."""
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())  # The harness would report a failure.
     programs = {name: start(name, [sys.executable, f"{HERE}/mistakes/{name}.py", name]) for name in names}
     while not (ended := [name for name, program in programs.items() if program.poll() is not None]):
         time.sleep(1)
@@ -45,9 +74,13 @@ class Application:
         self.sent: list[str] = []
         language, interface = name.split("-")
         self.is_module = interface == "module"
+        # The JVM reports SIGTERM as 143 and the command line as 130. The other naive programs do not handle it.
+        self.stop_statuses = (0, 130, -signal.SIGTERM) if language in NAIVE else (0, 143)
         # Some samples wait for 100 lines, whereas a queue worker needs two requests per record.
         self.lines_per_feed = 100 if interface == "http" or name == "node-kafka" else 1 if self.is_module else 7
-        if self.is_module:
+        if language in NAIVE:
+            self.lines_per_feed, roles = 3, naive_roles(name)
+        elif self.is_module:
             queue = {"topics": [name], "backoff_ms": 0, "deliveries_max": 100}
             api(os.environ["OTTLA_URL"].removeprefix("http://"), "PUT", f"/v1/queues/{name}", queue)
             app = [sys.executable, "-B", f"{HERE}/../modules/app.py"] if language == "python" else ["node", f"{HERE}/../modules/app.mjs"]
@@ -109,8 +142,7 @@ def host_samples(build: Path, names: list[str]) -> None:
     for application in applications:
         for process in application.processes.values():
             process.terminate()
-    # The JVM reports SIGTERM as 143.
-    require("did not stop cleanly", DRAIN_SECONDS, lambda it: it.failures(lambda _, status: status in (0, 143)))
+    require("did not stop cleanly", DRAIN_SECONDS, lambda it: it.failures(lambda _, status: status in it.stop_statuses))
 
 
 if __name__ == "__main__":

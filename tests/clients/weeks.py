@@ -1,0 +1,319 @@
+"""Lets weeks pass on three nodes with default settings, by moving their wall clock with libfaketime.
+
+    weeks.py OTTLA
+
+The monotonic clock stays real, so the nodes check retention more often than by default.
+"""
+
+import json
+import signal
+import sys
+import tempfile
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from email.utils import parsedate_to_datetime
+from http.client import HTTPConnection, HTTPException, HTTPResponse
+from pathlib import Path
+from typing import Any
+from uuid import uuid4
+
+from harness.processes import DEADLINE, WORK, output_of, until
+from harness.steps import assert_equal, assert_mentions, run_steps
+from launcher import Cluster
+
+BINARY = sys.argv[1]
+DAY_SECONDS = 86_400
+WEEK_MS = 7 * DAY_SECONDS * 1000
+LIBRARY = output_of(["faketime", "-m", "-f", "+0", "printenv", "LD_PRELOAD"]).strip()
+
+
+class Nodes(Cluster):
+    """A cluster whose nodes read the offset of their clock from one file."""
+
+    def __init__(self, **flags: object) -> None:
+        super().__init__(Path(tempfile.mkdtemp(dir=WORK)))
+        self.flags, self.clock = {"retention_check_ms": 500, **flags}, self.work / "clock"
+        self.set_clock(0)
+
+    def set_clock(self, day: int) -> None:
+        # A node must not read a half-written file.
+        draft = self.clock.with_suffix(".new")
+        draft.write_text(f"+{day}d\n")
+        draft.replace(self.clock)
+
+    def spawn(self, name: int | str, *command: str) -> None:
+        variables = [f"LD_PRELOAD={LIBRARY}", f"FAKETIME_TIMESTAMP_FILE={self.clock}", "FAKETIME_CACHE_DURATION=1", "DONT_FAKE_MONOTONIC=1"]
+        super().spawn(name, "env", *variables, *command)
+
+    def start_all(self) -> None:
+        for node in self.http:
+            self.start(node, BINARY, **self.flags)
+
+        def is_ready() -> bool:
+            with suppress(OSError, HTTPException):
+                return all(self.send("GET", "/readyz", node=node)[0].status == 200 for node in self.http)
+            return False
+
+        until("the nodes are ready", is_ready)
+
+    def send(self, method: str, path: str, body: object = None, node: int = 1, key: str = "") -> tuple[HTTPResponse, bytes]:
+        connection = HTTPConnection(self.http[node], timeout=DEADLINE)
+        try:
+            headers = {"Content-Type": "application/json"} | ({"Idempotency-Key": key} if key else {})
+            connection.request(method, path, None if body is None else json.dumps(body), headers)
+            response = connection.getresponse()
+            return response, response.read()
+        finally:
+            connection.close()
+
+    def call(self, method: str, path: str, body: object = None, key: str = "") -> Any:
+        """Returns the response, or the first error that is not retriable."""
+
+        def attempt() -> list[Any]:
+            result = json.loads(self.send(method, path, body, key=key)[1] or "{}")
+            return [] if result.get("retriable") else [result]
+
+        return until(f"{method} {path} is answered", attempt)[0]
+
+    def api(self, method: str, path: str, body: object = None, key: str = "") -> Any:
+        result = self.call(method, path, body, key)
+        assert "error_code" not in result, (method, path, result)
+        return result
+
+    def create(self, topic: str, values: Iterable[str] = (), retention_ms: int | None = None) -> None:
+        config = {} if retention_ms is None else {"retention.ms": str(retention_ms)}
+        self.api("PUT", f"/v1/topics/{topic}", {"partitions": 1, "config": config})
+        if values:
+            self.append(topic, values)
+
+    def append(self, topic: str, values: Iterable[str], **fields: object) -> None:
+        self.api("POST", f"/v1/topics/{topic}/records", {"records": [{"value": value, **fields} for value in values]}, str(uuid4()))
+
+    def values(self, topic: str) -> list[str]:
+        page = self.api("GET", f"/v1/topics/{topic}/partitions/0/records?offset=earliest&read=linearizable")
+        return [record["value"] for record in page["records"]]
+
+    def await_deletion(self, topic: str) -> None:
+        until(f"the records of {topic} are deleted", lambda: not self.values(topic))
+
+    def await_warning(self, topic: str, holder: str) -> None:
+        def is_named() -> bool:
+            return any(f"topic {topic} keeps" in it and holder in it for it in self.api("GET", "/v1/cluster/health")["warnings"])
+
+        until(f"health says that {holder} holds {topic}", is_named)
+
+    def go_to(self, day: int) -> None:
+        """Moves the clock, and returns once every node has completed a retention check on that day."""
+        earliest = time.time() + day * DAY_SECONDS - 1
+        self.set_clock(day)
+
+        def has_moved(node: int) -> bool:
+            return parsedate_to_datetime(self.send("GET", "/livez", node=node)[0].headers["Date"]).timestamp() >= earliest
+
+        until(f"it is day {day}", lambda: all(map(has_moved, self.http)))
+        witnesses = [f"witness-{node}" for node in self.http]
+        # The first check may have begun earlier, and only the third proves that the second has ended.
+        for _ in range(3):
+            for topic in witnesses:
+                self.append(topic, ["expired"])
+            for topic in witnesses:
+                self.await_deletion(topic)
+
+    def create_witnesses(self) -> None:
+        """Gives each node a topic whose records last only until its next retention check."""
+        for node in self.http:
+            topic = {"topic_name": f"witness-{node}", "configs": [{"name": "retention.ms", "value": "1"}]}
+            placement = {"replicas_assignments": [{"partition_id": 0, "broker_ids": [node]}]}
+            self.api("POST", f"/v3/clusters/{self.api('GET', '/v1/cluster')['cluster_id']}/topics", topic | placement)
+
+
+class Member:
+    def __init__(self, nodes: Nodes, group: str, *topics: str, **options: object) -> None:
+        members = f"/v1/groups/{group}/members"
+        joined = nodes.api("POST", members, {"topics": topics, "instance_id": "one", **options})
+        self.nodes, self.path, self.delivery = nodes, f"{members}/{joined['member_id']}", 0
+
+    def poll(self, count: int) -> Any:
+        page = self.nodes.call("GET", f"{self.path}/records?wait_ms=1000&max_records={count}&delivery={self.delivery}")
+        self.delivery = page.get("delivery", self.delivery)
+        return page
+
+    def read(self, count: int) -> list[str]:
+        """Returns the next values, and commits them."""
+        values: list[str] = []
+
+        def has_all() -> bool:
+            page = self.poll(count - len(values))
+            assert "error_code" not in page, page
+            values.extend(record["value"] for record in page["records"])
+            return len(values) == count
+
+        until(f"{count} records arrive", has_all)
+        self.nodes.api("POST", f"{self.path}/offsets?delivery={self.delivery}", {})
+        return values
+
+    def assert_told_once(self, offsets: str, next_value: str) -> None:
+        def answer() -> Any:
+            page = self.poll(1)
+            return page if page.get("records") != [] else None
+
+        error = until("the member is told", answer)
+        assert_equal(error.get("error_code"), 41601)
+        assert_mentions(error["message"], offsets)
+        assert_equal(self.read(1), [next_value])
+
+    def leave(self) -> None:
+        self.nodes.api("DELETE", self.path)
+
+
+def visit(nodes: Nodes, group: str, topic: str, count: int) -> list[str]:
+    """Joins, reads, commits and leaves, as a periodic job does."""
+    member = Member(nodes, group, topic)
+    values = member.read(count)
+    member.leave()
+    return values
+
+
+def resident(nodes: Nodes, group: str, topic: str) -> Member:
+    """Returns a member whose session outlasts the step without heartbeats."""
+    return Member(nodes, group, topic, session_timeout_ms=1_800_000)
+
+
+@contextmanager
+def cluster(**flags: object) -> Iterator[Nodes]:
+    nodes = Nodes(**flags)
+    try:
+        nodes.start_all()
+        nodes.create_witnesses()
+        yield nodes
+    except Exception:
+        for log in sorted(nodes.work.glob("*.log")):
+            print(f"--- {log.name}\n{log.read_text()[-2000:]}", flush=True)
+        raise
+    finally:
+        nodes.close()
+
+
+def receive(nodes: Nodes, queue: str) -> Any:
+    return until(f"{queue} delivers a job", lambda: nodes.api("POST", f"/v1/queues/{queue}/receive", {"wait_ms": 1000})["records"])[0]
+
+
+def waiting_scheduled_and_dead_jobs_outlast_a_month() -> None:
+    # Each kind has its own topic, so that one job cannot keep the segment of another.
+    kinds = {"waiting": "ready", "scheduled": "delayed", "dead": "dead"}
+    with cluster() as nodes:
+        for kind in kinds:
+            nodes.create(kind)
+            nodes.api("PUT", f"/v1/queues/{kind}-jobs", {"topics": [kind]})
+            fields = {"deliver_at": int(time.time() + 40 * DAY_SECONDS) * 1000} if kind == "scheduled" else {}
+            nodes.append(kind, [kind], **fields)
+        nodes.api("POST", "/v1/queues/dead-jobs/reject", {"receipts": [receive(nodes, "dead-jobs")["receipt"]]})
+        for day in (8, 30):
+            nodes.go_to(day)
+            for kind, state in kinds.items():
+                assert_equal(nodes.values(kind), [kind])
+                counts = nodes.api("GET", f"/v1/queues/{kind}-jobs")["counts"]
+                assert_equal((kind, counts[state], counts["expired_total"]), (kind, 1, 0))
+                nodes.await_warning(kind, f"queue {kind}-jobs")
+        nodes.go_to(41)
+        nodes.api("POST", "/v1/queues/dead-jobs/redrive")
+        for kind in kinds:
+            job = receive(nodes, f"{kind}-jobs")
+            assert_equal(job["value"], kind)
+            nodes.api("POST", f"/v1/queues/{kind}-jobs/ack", {"receipts": [job["receipt"]]})
+            nodes.await_deletion(kind)
+        until("health has no warning about them", lambda: "keeps" not in str(nodes.api("GET", "/v1/cluster/health")["warnings"]))
+
+
+def check_resumption(day: int, is_stopped: bool) -> None:
+    # With one coordinator, the removal of an empty group proves that the other was examined too.
+    with cluster(coordinators=1) as nodes:
+        # Only records that are still there show that the group does not start over.
+        nodes.create("archive", "abcd", retention_ms=-1)
+        nodes.create("orders", "ab")
+        for topic in ("archive", "orders"):
+            assert_equal(visit(nodes, "away", topic, 2), ["a", "b"])
+        Member(nodes, "empty", "missing").leave()
+        nodes.api("GET", "/v1/groups/empty")
+        if is_stopped:
+            for node in nodes.http:
+                nodes.stop(node, signal.SIGTERM)
+            nodes.set_clock(day)
+            nodes.start_all()
+        nodes.go_to(day)
+        nodes.await_deletion("orders")
+        nodes.append("orders", "cd")
+        until("the empty group is removed", lambda: nodes.call("GET", "/v1/groups/empty").get("error_code", 0) // 100 == 404)
+        offsets = nodes.api("GET", "/v1/groups/away/offsets")["offsets"]
+        assert_equal({it["topic"]: it["offset"] for it in offsets}, {"archive": 2, "orders": 2})
+        for topic in ("archive", "orders"):
+            assert_equal(visit(nodes, "away", topic, 2), ["c", "d"])
+
+
+def a_group_resumes_after_a_month() -> None:
+    check_resumption(30, is_stopped=False)
+
+
+def a_data_directory_keeps_its_offsets_for_eight_days() -> None:
+    check_resumption(8, is_stopped=True)
+
+
+def slow_groups_hold_their_unread_records() -> None:
+    values = list("abcdefg")
+    with cluster() as nodes:
+        for topic in ("visited", "subscribed"):
+            nodes.create(topic, values)
+        member = resident(nodes, "stuck", "subscribed")
+        assert_equal(member.read(1), values[:1])
+        for day, value in zip(range(5, 31, 5), values, strict=False):
+            assert_equal(visit(nodes, "periodic", "visited", 1), [value])
+            nodes.go_to(day)
+        nodes.await_warning("visited", "group periodic")
+        nodes.await_warning("subscribed", "group stuck")
+        assert_equal((visit(nodes, "periodic", "visited", 1), member.read(6)), (values[-1:], values[1:]))
+        for topic in ("visited", "subscribed"):
+            nodes.await_deletion(topic)
+
+
+def records_without_an_active_reader_last_a_week() -> None:
+    topics = ("unread", "abandoned")
+    with cluster() as nodes:
+        for topic in topics:
+            nodes.create(topic, "abc")
+        assert_equal(visit(nodes, "gone", "abandoned", 1), ["a"])
+        nodes.go_to(6)
+        assert_equal([nodes.values(topic) for topic in topics], [list("abc")] * 2)
+        nodes.go_to(8)
+        for topic in topics:
+            nodes.await_deletion(topic)
+        nodes.append("abandoned", "de")
+        member = Member(nodes, "gone", "abandoned")
+        member.assert_told_once("offsets 1 to 2", "d")
+        member.leave()
+        assert_equal(visit(nodes, "gone", "abandoned", 1), ["e"])
+
+
+def a_chosen_retention_is_a_hard_limit() -> None:
+    with cluster() as nodes:
+        # The value equals the default, so only the choice makes the difference.
+        nodes.create("limited", "abc", retention_ms=WEEK_MS)
+        nodes.api("PUT", "/v1/queues/jobs", {"topics": ["limited"]})
+        member = resident(nodes, "slow", "limited")
+        assert_equal(member.read(1), ["a"])
+        nodes.go_to(8)
+        nodes.await_deletion("limited")
+        nodes.append("limited", "d")
+        member.assert_told_once("offsets 1 to 2", "d")
+        assert_equal(receive(nodes, "jobs")["value"], "d")
+
+
+STEPS = [
+    waiting_scheduled_and_dead_jobs_outlast_a_month,
+    a_group_resumes_after_a_month,
+    slow_groups_hold_their_unread_records,
+    records_without_an_active_reader_last_a_week,
+    a_chosen_retention_is_a_hard_limit,
+    a_data_directory_keeps_its_offsets_for_eight_days,
+]
+run_steps("weeks", STEPS)
