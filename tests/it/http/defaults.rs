@@ -167,6 +167,6 @@ async fn max_bytes_bounds_a_v2_poll_within_one_stored_batch() {
         assert!(offsets(&page).len() <= 50, "{}", offsets(&page).len());
         received.extend(offsets(&page));
     }
-    assert_eq!(received, Vec::from_iter(0..500));
+    assert_eq!(received, (0..500).collect::<Vec<_>>());
     cluster.stop().await;
 }

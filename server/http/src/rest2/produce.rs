@@ -145,12 +145,11 @@ async fn produce(
 ) -> Result<Response, Error> {
     let (parts, body) = request.into_parts();
     let response_type = negotiate(&parts.headers)?;
-    let format = match SchemaFormat::of_request(&parts.headers) {
-        Some(format) => V2Format::Schema(format),
-        None => {
-            let media = MediaType::from_content_type(&parts.headers, CONTENT_TYPES)?;
-            V2Format::Plain(if media == MediaType::Json { MediaType::V2Json } else { media })
-        }
+    let format = if let Some(format) = SchemaFormat::of_request(&parts.headers) {
+        V2Format::Schema(format)
+    } else {
+        let media = MediaType::from_content_type(&parts.headers, CONTENT_TYPES)?;
+        V2Format::Plain(if media == MediaType::Json { MediaType::V2Json } else { media })
     };
     let idempotence = idempotence::parse(&parts.headers, partition.is_some())?;
     let append =
