@@ -35,13 +35,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         // have been.
         return Err(format!("{status}: {} ({})", response["message"], response["outcome"]).into());
     }
-    // Status 207 means that only some records were appended. Each row reports the result for one
-    // record.
     for row in response["offsets"].as_array().into_iter().flatten() {
-        println!(
-            "partition {} offset {} error {}",
-            row["partition"], row["offset"], row["message"]
-        );
+        println!("partition {} offset {}", row["partition"], row["offset"]);
     }
     Ok(())
 }

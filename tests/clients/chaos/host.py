@@ -23,8 +23,9 @@ from samples import api, command
 HERE = Path(__file__).resolve().parent
 DRAIN_SECONDS = 90
 FEED_INTERVAL_SECONDS = 3
-# The programs in naive/: the variable with their addresses, and whether they have a queue worker.
+# The programs in naive/ and examples/minimal.rs: the variable with their addresses, and whether they have a queue worker.
 NAIVE = {
+    "rust": ("OTTLA_SERVER", True),
     "curl": ("OTTLA_URL", True),
     "module": ("OTTLA_URLS", True),
     "cli": ("OTTLA_SERVER", False),
@@ -39,6 +40,8 @@ def start(name: str, arguments: list[str], **options: Any) -> subprocess.Popen[b
 
 
 def naive_command(client: str, role: str, address: str, name: str) -> list[str]:
+    if client == "rust":
+        return [f"{os.environ['RUST_EXAMPLES']}/minimal", role, address, name]
     [program] = HERE.glob(f"naive/{client}.*")
     interpreter = [sys.executable, "-Bu"] if program.suffix == ".py" else ["bash"]
     return [*interpreter, str(program), role, address, name]

@@ -6,7 +6,6 @@
 import json
 import os
 import re
-import subprocess
 import sys
 import time
 from contextlib import chdir, closing, suppress
@@ -21,7 +20,7 @@ from harness.steps import assert_equal, run_steps
 from harness.web import Exchange, WebCluster, serving
 from host import naive_command
 from samples import EXAMPLES
-from suite import RUN_SECONDS_MAX, Run
+from suite import Run
 
 OTTLA, RUST_EXAMPLES, REPORTS = (Path(argument).resolve() for argument in sys.argv[1:])
 # By default, librdkafka looks for new partitions this often.
@@ -54,13 +53,8 @@ def kafka_programs_survive_chaos() -> None:
     survive_chaos(["librdkafka-naive", "aio-naive"])
 
 
-def rust_examples_survive_lost_responses() -> None:
-    """They check their own results. Their topics have one replica, and they end before a node could fail."""
-    faults = [f"--faults=lose-{kind}" for kind in ("write-response", "write-request", "read-response", "commit-response")]
-    for name in ("broadcast", "work_queue"):
-        program = ["sh", "-c", 'exec "$0" --server "$OTTLA_SERVER"', RUST_EXAMPLES / name]
-        command = [OTTLA, "chaos", *faults, "--report", REPORTS / name, "--", *program]
-        subprocess.run(command, stdin=subprocess.DEVNULL, timeout=RUN_SECONDS_MAX, check=True)
+def rust_programs_survive_chaos() -> None:
+    survive_chaos(["rust-naive"])
 
 
 def filled_topic() -> str:
@@ -150,11 +144,11 @@ STEPS = [
     http_programs_survive_chaos,
     http_programs_survive_chaos_behind_nginx,
     kafka_programs_survive_chaos,
-    rust_examples_survive_lost_responses,
+    rust_programs_survive_chaos,
     a_download_abandoned_behind_nginx_loses_nothing,
     a_bare_poll_behind_nginx_is_refused_with_the_url_to_use,
     default_kafka_groups_read_added_partitions_from_their_start,
 ]
-os.environ |= {"OTTLA": str(OTTLA), "PYTHONPATH": f"{Path(__file__).resolve().parents[1]}:{EXAMPLES}/python"}
+os.environ |= {"OTTLA": str(OTTLA), "RUST_EXAMPLES": str(RUST_EXAMPLES), "PYTHONPATH": f"{Path(__file__).resolve().parents[1]}:{EXAMPLES}/python"}
 REPORTS.mkdir(parents=True, exist_ok=True)
 run_steps("naive", STEPS)
