@@ -185,7 +185,17 @@ impl Operator {
             body["from"] = json!(number_after(reason, "--from "));
             report = stage.try_call("POST /v1/cluster/recovery", &body).await?;
         }
-        if report["recreated"][0].is_null() {
+        // An intact replica that lacks the last entries loses less than an empty coordinator.
+        if let Some(reason) = report["blocked"][0].as_str()
+            && let Some((name, _)) = reason.split_once(": the newer entries are lost")
+        {
+            let body = json!({
+                "lost": [], "cluster_id": self.cluster_id, "partition": name,
+                "from": number_after(reason, "--from "), "reuse_offsets": true,
+            });
+            report = stage.try_call("POST /v1/cluster/recovery", &body).await?;
+        }
+        if report["recreated"][0].is_null() && report["survivors"][0].is_null() {
             return Err(report.to_string());
         }
         model.give_up_changes(Subject::Coordinator, 0);

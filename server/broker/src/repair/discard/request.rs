@@ -28,12 +28,21 @@ impl Repairs {
             |node: &NodeId| *node == self.router.id() || !self.router.node().is_silent(*node);
         let mut absent = target.candidates.clone();
         let mut refusal = None;
+        let mut accepted: Option<AcceptedLoss> = None;
         // All requests visit the replicas in one order, so concurrent ones choose the same.
         for &(ignores_silence, accepts_doubts) in passes(force, absent.iter().all(is_heard)) {
             let call = DiscardEntries { offset, ignores_silence, accepts_doubts };
             for node in target.candidates.iter().copied().filter(is_heard) {
                 match self.call_node(node, target.group, call, deadline).await {
-                    Ok(Ok(Discard::Done(loss))) => return Ok(loss),
+                    Ok(Ok(Discard::Done(mut loss))) => {
+                        loss.notes.splice(..0, accepted.take().into_iter().flat_map(|it| it.notes));
+                        if !loss.offsets.is_empty() {
+                            return Ok(loss);
+                        }
+                        // Entries without records leave the offset as it is, so a replica with a
+                        // longer log may have lost more there.
+                        accepted = Some(loss);
+                    }
                     // Any other refusal names the risk of a forced discard, so it has priority.
                     Ok(Ok(Discard::Refused(Refusal::Unconfirmed))) if refusal.is_some() => {}
                     Ok(Ok(Discard::Refused(reason))) => refusal = Some(reason),
@@ -53,6 +62,9 @@ impl Repairs {
                     }
                 }
                 absent.retain(|it| *it != node);
+            }
+            if let Some(loss) = accepted {
+                return Ok(loss);
             }
         }
         match refusal {
