@@ -166,6 +166,7 @@ impl FetchBuffer {
             }
             FetcherEventKind::Page(page) => {
                 // If the fetcher had to reset its offset, the position follows it.
+                state.is_dirty |= state.position != Some(page.start_offset);
                 state.position = Some(page.start_offset);
                 state.page = Some(page);
             }

@@ -117,7 +117,13 @@ impl Fetcher {
         let mut may_wait = false;
         while self.end.is_none_or(|end| offset < end) {
             let (batches, next_offset) = match self.fetch(offset, may_wait).await {
-                Ok(fetched) => fetched,
+                Ok((batches, next_offset)) => {
+                    may_wait = true;
+                    if batches.is_empty() && next_offset == offset {
+                        continue;
+                    }
+                    (batches, next_offset)
+                }
                 Err(error)
                     if error.is_out_of_range() && self.offset_reset != AutoOffsetReset::Nowhere =>
                 {
@@ -131,15 +137,12 @@ impl Fetcher {
                             self.partition
                         );
                     }
+                    // An empty page moves the position, even if no record follows.
                     offset = next_offset;
-                    continue;
+                    (VecDeque::new(), offset)
                 }
                 Err(error) => return Err(error),
             };
-            may_wait = true;
-            if batches.is_empty() && next_offset == offset {
-                continue;
-            }
             let permit = Arc::clone(&permits).acquire_owned().await;
             let permit = permit.map_err(|_closed| Error::Closed)?;
             let page = Page { start_offset: offset, batches, next_offset, _permit: permit };

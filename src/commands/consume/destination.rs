@@ -27,7 +27,7 @@ use tokio::time::sleep;
 const PIPE_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 #[derive(Debug, Clone)]
-pub(super) enum Destination {
+pub(crate) enum Destination {
     /// A program and its arguments.
     Command(OsString, Vec<OsString>),
     File,
@@ -37,7 +37,7 @@ pub(super) enum Destination {
 
 impl Destination {
     /// Returns `command`, or standard output if that is empty.
-    pub(super) fn of(command: &[OsString]) -> io::Result<Self> {
+    pub(crate) fn of(command: &[OsString]) -> io::Result<Self> {
         if let Some((program, arguments)) = command.split_first() {
             return Ok(Self::Command(program.clone(), arguments.to_vec()));
         }
@@ -70,7 +70,7 @@ impl Destination {
     }
 
     /// Waits until the records that were handed over count as processed.
-    pub(super) async fn await_processed(&self) -> io::Result<()> {
+    pub(crate) async fn await_processed(&self) -> io::Result<()> {
         match self {
             Self::File => Ok(blocking(|| fsync(io::stdout())).await??),
             Self::Pipe => loop {

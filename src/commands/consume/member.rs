@@ -16,7 +16,7 @@ use crate::commands::held_back::{self, Watch};
 use crate::commands::topic;
 use client::consumer::{AutoOffsetReset, Commits, Delay, OnRebalance, Rebalance, Record};
 use client::{Client, Commit, Consumer, Isolation};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, poll_immediate};
 use parking_lot::Mutex;
 use protocol::{TopicName, TopicPartition};
 use server_core::coordinator::GroupName;
@@ -127,6 +127,10 @@ pub(super) async fn run(
         remaining -= u64::try_from(records.len()).unwrap_or(remaining).min(remaining);
         if let Err(error) = destination.deliver(&records, &mut printer, output).await {
             break Err(error);
+        }
+        // Ctrl-C reaches the command too, which may exit with 0 in the middle of its batch.
+        if !args.command.is_empty() && poll_immediate(&mut shutdown).await.is_some() {
+            break Err(Failure::interrupted());
         }
         delivered.add(&records);
         if Instant::now() >= next_commit {

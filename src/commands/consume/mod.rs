@@ -12,7 +12,7 @@
 //! necessary, and the position advances only after a complete page has arrived.
 
 pub(crate) mod decode;
-mod destination;
+pub(crate) mod destination;
 mod end_offsets;
 mod member;
 pub(crate) mod printer;

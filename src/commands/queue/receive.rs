@@ -6,6 +6,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
 use crate::cli::record::RecordAsJson;
+use crate::commands::consume::destination::Destination;
 use crate::commands::held_back;
 use client::Client;
 use client::consumer::Record;
@@ -92,7 +93,8 @@ pub(super) async fn run(
         let topics = view.summary.topics.iter().map(String::as_str);
         held_back::warn(&held_back::in_topics(client, topics).await, output);
     }
-    if args.ack {
+    if args.ack && !jobs.is_empty() {
+        Destination::of(&[])?.await_processed().await?;
         let receipts: Vec<String> = jobs.into_iter().map(|job| job.receipt).collect();
         check_statuses(&receipts, &queue.ack(&receipts).await?)?;
     }

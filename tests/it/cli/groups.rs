@@ -255,6 +255,9 @@ async fn records_are_committed_only_when_their_reader_has_processed_them() {
     let failing = [&consume[..], &["--", "sh", "-c", "cat >/dev/null; exit 3"]].concat();
     assert_eq!(run_with_deadline(&cluster, &failing).await.status.code(), Some(1));
 
+    let interrupted = [&consume[..], &["--", "sh", "-c", "kill -INT $PPID; sleep 1"]].concat();
+    assert_eq!(run_with_deadline(&cluster, &interrupted).await.status.code(), Some(130));
+
     let copying = [&consume[..], &["--", "cat"]].concat();
     assert_eq!(stdout_of(&cluster, &copying).await.lines().count(), 100);
     assert_eq!(stdout_of(&cluster, &consume).await, "");
@@ -272,5 +275,11 @@ async fn a_member_continues_after_removed_records_and_fails_once() {
     let [stdout, stderr] = [stdout, stderr].map(|bytes| String::from_utf8(bytes).unwrap());
     assert!(status.code() == Some(1) && stderr.contains("offsets 2 to 6 of t-0"), "{stderr}");
     assert_eq!(stdout.lines().count(), 3);
+    assert_eq!(stdout_of(&cluster, &consume).await, "");
+
+    // The command also ends if no record is left.
+    cluster.produce_until_accepted(0, "t", &numbered_records(1, 10..12)).await;
+    cluster.http(0).call("POST /v1/topics/t/partitions/0/trim", &json!({ "offset": 12 })).await;
+    assert_eq!(run_with_deadline(&cluster, &consume).await.status.code(), Some(1));
     assert_eq!(stdout_of(&cluster, &consume).await, "");
 }

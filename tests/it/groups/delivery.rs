@@ -313,8 +313,7 @@ async fn a_leaving_member_commits_only_fully_delivered_records() {
         }
         member.leave(node).await;
         let stored = committed(cluster.broker(0), name).await;
-        let expected = is_delivered.then_some(Some(1));
-        assert_eq!(stored.get(&("t".to_owned(), 3)).copied(), expected, "{name}");
+        assert_eq!(stored[&("t".to_owned(), 3)], Some(is_delivered.into()), "{name}");
     }
     cluster.stop().await;
 }

@@ -244,7 +244,7 @@ async fn a_group_detects_created_expanded_and_deleted_topics() {
     member.poll(Duration::ZERO).await;
     eventually("the offsets are committed", async || {
         member.poll(Duration::ZERO).await;
-        (committed(broker, "g").await.len() == 2).then_some(())
+        committed(broker, "g").await.into_values().eq([0, 1, 1].map(Some)).then_some(())
     })
     .await;
     broker.cluster().delete_topic(&topic("logs-b"), deadline()).await.unwrap();
@@ -255,7 +255,7 @@ async fn a_group_detects_created_expanded_and_deleted_topics() {
         .await;
     eventually("the deleted topic's offset is removed", async || {
         let remaining = committed(broker, "g").await;
-        (remaining.keys().collect::<Vec<_>>() == [&("logs-a".to_owned(), 1)]).then_some(())
+        remaining.keys().map(|(topic, _)| topic).eq(["logs-a"; 2]).then_some(())
     })
     .await;
     create_topic(broker, "logs-b", 1).await;
@@ -672,7 +672,7 @@ async fn a_member_can_seek_and_resets_its_offset_when_records_are_gone() {
     assert_eq!(seek(SeekTo::Timestamp(0)).await, [(topic_partition("t", 0), Some(0))]);
     assert_eq!(seek(SeekTo::Offset(2)).await, [(topic_partition("t", 0), Some(2))]);
     assert_eq!(polled_values(&member.poll_for(1).await), ["c"]);
-    assert!(committed(broker, "g").await.is_empty(), "no offset is committed yet");
+    assert_eq!(committed(broker, "g").await[&("t".into(), 0)], Some(0), "only the start");
     broker
         .groups()
         .commit_delivery(&group("g"), &member.id, member.confirmation(), deadline())

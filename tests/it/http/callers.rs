@@ -128,7 +128,7 @@ async fn a_cross_origin_request_cannot_change_state() {
     }
     // Same-origin requests and non-browser requests are allowed.
     for (name, value) in [("sec-fetch-site", "same-origin"), ("accept", "*/*")] {
-        let request = client.get("/v1/groups/g/members/m/records");
+        let request = client.get("/v1/groups/g/members/m/records?delivery=0");
         let polled: Value = request.header(name, value).send().await.unwrap().json().await.unwrap();
         assert!(polled["records"].is_array(), "{polled}");
     }

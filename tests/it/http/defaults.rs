@@ -170,3 +170,43 @@ async fn max_bytes_bounds_a_v2_poll_within_one_stored_batch() {
     assert_eq!(received, (0..500).collect::<Vec<_>>());
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_without_a_commit_is_told_about_removed_records_too() {
+    let (cluster, client) = start_one_node("t", 2).await;
+    client.produce_numbers("t", 1, 0..2).await;
+    let mut next = join(&client, json!({})).await;
+    assert_eq!(poll(&client, &mut next).await, [0, 1]);
+    client.call(&format!("DELETE {MEMBER}"), &Value::Null).await;
+    assert_eq!(committed(&client).await, [0, 0]);
+    client.produce_numbers("t", 2, 0..4).await;
+    client.call("POST /v1/topics/t/partitions/1/trim", &json!({ "offset": 1 })).await;
+    let next = join(&client, json!({})).await;
+    let (_, error) = send(client.get(&format!("{next}&wait_ms=30000"))).await;
+    assert!(error.to_string().contains("offsets 0 to 0 of t-1"), "{error}");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_committed_offset_follows_a_position_that_moves_back() {
+    let (cluster, client) = start_one_node("t", 1).await;
+    client.produce_numbers("t", 1, 0..5).await;
+    let mut next = join(&client, json!({})).await;
+    poll(&client, &mut next).await;
+    // A position beyond the end is reset to the first record.
+    for (offset, first) in [(5, None), (2, Some(2)), (800, Some(0))] {
+        let positions =
+            json!({ "positions": [{ "topic": "t", "partition": 0, "offset": offset }] });
+        client.call(&format!("POST {MEMBER}/positions"), &positions).await;
+        assert_eq!(offsets(&client.json(&next).await).first().copied(), first);
+        client.call(&format!("DELETE {MEMBER}"), &Value::Null).await;
+        assert_eq!(committed(&client).await, [first.unwrap_or(offset)]);
+        next = join(&client, json!({})).await;
+        eventually("the member has the partition", async || {
+            client.json(&next).await;
+            client.json(MEMBER).await["assigned"].get(0).map(drop)
+        })
+        .await;
+    }
+    cluster.stop().await;
+}

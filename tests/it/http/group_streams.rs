@@ -132,7 +132,7 @@ async fn reconnecting_with_a_last_event_id_acknowledges_the_records_up_to_it() {
         let offsets = client.json("/v1/groups/g/offsets?partitions=t:0").await;
         offsets["offsets"][0]["offset"].clone()
     };
-    assert_eq!(committed().await, Value::Null, "sent records are not committed");
+    assert_eq!(committed().await, 0, "sent records are not committed");
 
     let resumed = client.get(STREAM).header("last-event-id", last_id.as_str());
     let mut events = EventReader::open(resumed).await;

@@ -183,7 +183,7 @@ async fn offsets_are_committed_by_members_or_by_clients_of_an_empty_group() {
     assert_eq!(member.read(&client, 20).await.len(), 20);
     member.poll(&client, "").await;
     let offsets = client.json("/v1/groups/g/offsets").await;
-    assert_eq!(offsets_by_partition(&offsets), BTreeMap::new(), "nothing was committed");
+    assert_eq!(offsets_by_partition(&offsets), BTreeMap::from([(0, 0), (1, 0)]), "only the starts");
 
     // An empty body commits the records up to a delivery.
     let path = format!("{}/offsets?delivery={}", member.path, member.poller.delivery());

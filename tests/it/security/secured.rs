@@ -178,7 +178,7 @@ async fn an_authenticated_user_is_authorized_according_to_the_acls() {
     // The pattern also matches `orders-eu`, which alice may describe but not read.
     assert_eq!(join(json!({"topic_pattern": ".*", "member_id": "all"})).await.0, 201);
     eventually("the poll is denied", async || {
-        let polled = get("/v1/groups/billing/members/all/records?wait_ms=100").await;
+        let polled = get("/v1/groups/billing/members/all/records?wait_ms=100&delivery=0").await;
         (polled.0 == 403).then_some(())
     })
     .await;

@@ -167,7 +167,12 @@ impl ConsumerGroups {
             {
                 return Err(error);
             }
-            read.reads.retain(|read| !read.found.batches.is_empty());
+            let is_empty = read.is_empty();
+            let idle = read.reads.extract_if(.., |read| read.found.batches.is_empty());
+            let mut advances: Vec<Advance> =
+                idle.filter_map(|read| read.advance_to(read.found.from)).collect();
+            // The starts of an empty read were recorded above.
+            advances.retain(|_| !is_empty);
             let to_polled = |read: &PartitionPollResult| PolledPartition {
                 at: read.partition.clone(),
                 found: read.found.clone(),
@@ -181,8 +186,7 @@ impl ConsumerGroups {
                 continue;
             }
             let steps = read.reads.iter().zip(next_offsets.iter().copied());
-            let advances: Vec<Advance> =
-                steps.filter_map(|(read, next)| read.advance_to(next)).collect();
+            advances.extend(steps.filter_map(|(read, next)| read.advance_to(next)));
             if advances.is_empty() {
                 return Ok(empty_delivery(response));
             }

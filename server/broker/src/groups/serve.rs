@@ -11,7 +11,7 @@ use super::calls::{
 use super::coordinator::{COALESCE_INTERVAL, CoordinatorContext, now_ms};
 use super::describe::{GroupListingRow, GroupSnapshot};
 use super::pending::unstable_offset;
-use super::request::{AT_MOST_ONCE, AUTO_COMMIT, OffsetReset, reset_policy, starts_at_latest};
+use super::request::{AT_MOST_ONCE, AUTO_COMMIT, reset_policy, starts_at_latest};
 use crate::routing::{Call, NotServed, Serve, Target};
 use protocol::{TopicName, TopicPartition};
 use raft::Offset;
@@ -465,12 +465,19 @@ impl GroupCallContext<'_> {
         spec: &MemberSpec,
         rule: CommitRule,
     ) -> Result<(), NotServed> {
-        let received = self.with_reader(term, spec, |reader| reader.deliveries.received().clone());
+        let (received, rewound) = self.with_reader(term, spec, |reader| {
+            (reader.deliveries.received().clone(), reader.deliveries.rewound().clone())
+        });
         if received.is_empty() {
             return Ok(());
         }
-        self.commit_for_member(spec, received.iter().map(|(tp, next)| (tp.clone(), *next)), rule)
-            .await?;
+        let (lowered, others): (Vec<_>, Vec<_>) =
+            received.clone().into_iter().partition(|(tp, _)| rewound.contains(tp));
+        for (offsets, rule) in [(lowered, CommitRule::Explicit), (others, rule)] {
+            if !offsets.is_empty() {
+                self.commit_for_member(spec, offsets.into_iter(), rule).await?;
+            }
+        }
         self.check_not_replaced(spec)?;
         self.with_reader(term, spec, |reader| {
             reader.deliveries.committed(&received);
@@ -616,9 +623,9 @@ impl GroupCallContext<'_> {
         let (term, group) = self.check_server_delivery(member).await?;
         let spec = group.member(member)?.spec();
         let starts = advances.iter().filter(|advance| advance.before.is_none());
-        if reset_policy(spec) == OffsetReset::Latest && starts.clone().next().is_some() {
-            // Commit the offset that `latest` resolved to. Otherwise a new coordinator would
-            // resolve it again and skip the records produced in between.
+        if starts.clone().next().is_some() {
+            // Commit the offset that the reset policy resolved to. Otherwise the next member would
+            // resolve it again, and skip the records that were produced or removed in between.
             let starts = starts.map(|advance| (advance.at.clone(), advance.from));
             self.commit_for_member(spec, starts, CommitRule::Forward).await?;
         }

@@ -49,6 +49,9 @@ pub struct Deliveries {
     /// The offsets up to which the member has received records, which may be committed on its
     /// behalf.
     received: BTreeMap<TopicPartition, u64>,
+    /// The partitions in which a seek or a reset may have moved `received` below the committed
+    /// offset.
+    rewound: Partitions,
     /// The ticket of the latest poll.
     ticket: u64,
     /// The ticket of the poll that made the last delivery.
@@ -147,6 +150,7 @@ impl Deliveries {
             number: first,
             unconfirmed: BTreeMap::new(),
             received: BTreeMap::new(),
+            rewound: Partitions::new(),
             ticket: first,
             delivered_ticket: first,
             sender: NodeId(0),
@@ -227,6 +231,12 @@ impl Deliveries {
         &self.received
     }
 
+    /// Returns the partitions in which even an automatic commit must be able to lower the offset.
+    /// The next member would otherwise skip the records up to the earlier one.
+    pub fn rewound(&self) -> &Partitions {
+        &self.rewound
+    }
+
     /// Returns the ticket of the latest poll, which no delivery number exceeds.
     pub(super) fn ticket(&self) -> u64 {
         self.ticket
@@ -248,6 +258,7 @@ impl Deliveries {
     /// Records that these offsets have been committed.
     pub fn committed(&mut self, offsets: &BTreeMap<TopicPartition, u64>) {
         self.received.retain(|tp, next| offsets.get(tp) != Some(next));
+        self.rewound.retain(|tp| self.received.contains_key(tp));
     }
 
     /// Drops the state of partitions that the member no longer owns.
@@ -255,6 +266,7 @@ impl Deliveries {
         self.positions.retain(|tp, _| owned.contains(tp));
         self.unconfirmed.retain(|tp, _| owned.contains(tp));
         self.received.retain(|tp, _| owned.contains(tp));
+        self.rewound.retain(|tp| self.received.contains_key(tp));
         let first = |name: &TopicName| TopicPartition::new(name.clone(), PartitionId(0));
         self.topics.retain(|name, _| {
             owned.range(first(name)..).next().is_some_and(|tp| tp.topic == *name)
@@ -308,6 +320,7 @@ impl Deliveries {
         for (tp, offset) in to {
             self.unconfirmed.remove(&tp);
             self.received.insert(tp.clone(), offset);
+            self.rewound.insert(tp.clone());
             self.positions.insert(tp, offset);
         }
     }
@@ -341,6 +354,11 @@ impl Deliveries {
             self.number += 1;
         }
         for advance in advances {
+            if advance.before > Some(advance.from) {
+                // The position was beyond the end of the log.
+                self.received.insert(advance.at.clone(), advance.from);
+                self.rewound.insert(advance.at.clone());
+            }
             self.positions.insert(advance.at.clone(), advance.next);
             if advance.next > advance.from {
                 self.unconfirmed.insert(advance.at.clone(), advance.from);

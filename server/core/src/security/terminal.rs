@@ -46,15 +46,24 @@ pub fn escape_bytes(bytes: &[u8], escape: fn(&str) -> Cow<'_, str>) -> String {
     escaped
 }
 
-/// Escapes bytes for one line, so that `printf %b` of Bash or GNU restores them exactly.
+/// Escapes bytes for one line, so that `printf %b` of Bash or GNU restores them exactly. A space at
+/// either end is escaped too, because the shell's `read` would drop it.
 pub fn escape_reversibly(bytes: &[u8]) -> String {
-    escape_bytes(bytes, |text| {
+    const SPACE: &str = r"\x20";
+    let mut escaped = escape_bytes(bytes, |text| {
         replace(
             text,
             |it| it == '\\' || is_unsafe(it),
             |out, it| out.extend(it.to_string().as_bytes().escape_ascii().map(char::from)),
         )
-    })
+    });
+    if escaped.starts_with(' ') {
+        escaped.replace_range(..1, SPACE);
+    }
+    if escaped.ends_with(' ') {
+        escaped.replace_range(escaped.len() - 1.., SPACE);
+    }
+    escaped
 }
 
 fn push_escape(out: &mut String, character: char) {
@@ -113,6 +122,7 @@ mod tests {
         for (bytes, expected) in [
             (&b"a\nb"[..], r"a\nb"),
             (br"a\nb", r"a\\nb"),
+            (b"  a b ", r"\x20 a b\x20"),
             ("é \"\u{85}\u{202e}".as_bytes(), r#"é "\xc2\x85\xe2\x80\xae"#),
             (b"\x85\x1b", r"\x85\x1b"),
         ] {
