@@ -135,9 +135,9 @@ async fn count_group_polls(cluster: &Cluster) -> Value {
     let member = json!({ "topics": ["large"], "member_id": "m", "auto_offset_reset": "earliest" });
     let mut runs = [Vec::new(), Vec::new(), Vec::new()];
     for (group, polls) in runs.iter_mut().enumerate() {
-        // The first poll would otherwise commit this start, which is no cost of catching up.
-        let start = json!({ "offsets": [{ "topic": "large", "partition": 0, "offset": 0 }] });
-        http.call(&format!("PUT /v1/groups/g{group}/offsets"), &start).await;
+        // The first read of each partition would otherwise commit its start, once per group.
+        let start = json!({ "to": "earliest", "topics": ["large"] });
+        http.call(&format!("POST /v1/groups/g{group}/reset"), &start).await;
         http.call(&format!("POST /v1/groups/g{group}/members"), &member).await;
         let poller = Poller::new(format!("/v1/groups/g{group}/members/m"));
         let mut records = 0;
