@@ -95,7 +95,12 @@ class Nodes(Cluster):
         return [record["value"] for record in page["records"]]
 
     def await_deletion(self, topic: str) -> None:
-        until(f"the records of {topic} are deleted", lambda: not self.values(topic))
+        def is_empty() -> bool:
+            # A read that meets the trim can fail as out of range.
+            ends = self.api("GET", f"/v1/topics/{topic}/partitions/0/history")["ends"]
+            return bool(ends["log_start_offset"] == ends["high_watermark"])
+
+        until(f"the records of {topic} are deleted", is_empty)
 
     def await_warning(self, topic: str, holder: str) -> None:
         def is_named() -> bool:
