@@ -180,7 +180,7 @@ impl Broker {
             .await
     }
 
-    /// Returns what keeps records beyond their default retention.
+    /// Returns the holds that delay the default retention.
     pub fn holds(&self) -> &Holds {
         &self.components.holds
     }

@@ -86,7 +86,7 @@ impl Retention {
     ) -> Option<Offset> {
         let unneeded = Extent { high_watermark: log.high_watermark.min(needed), ..log };
         let by_age = Self { bytes: None, ..*self }.trim_to(unneeded, now_ms);
-        // The size limit is measured on what the age limit leaves.
+        // The size limit applies to the log after the age limit.
         let log = Extent { log_start: by_age.unwrap_or(log.log_start), ..log };
         chosen.trim_to(log, now_ms).or(by_age)
     }

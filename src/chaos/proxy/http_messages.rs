@@ -160,7 +160,7 @@ impl Route {
         }
     }
 
-    /// Returns whether the body of an error tells which records were appended.
+    /// Returns whether the body of an error lists the appended records.
     fn has_record_results(&self, body: &[u8]) -> bool {
         matches!(self, Self::Produce(_) | Self::ProduceV2(_))
             && serde_json::from_slice(body).is_ok_and(|it: Offsets| !it.offsets.is_empty())

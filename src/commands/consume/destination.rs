@@ -117,7 +117,7 @@ async fn run(program: &OsString, arguments: &[OsString], input: &[u8]) -> Result
     let mut child = child.map_err(|error| failure(&error))?;
     if let Some(mut stdin) = child.stdin.take() {
         match stdin.write_all(input).await {
-            // The exit status tells whether the command needed the rest.
+            // The command may stop reading early; its exit status decides.
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => return Err(failure(&error)),
             Ok(()) | Err(_) => {}
         }

@@ -18,7 +18,7 @@ type Interface = BTreeMap<String, BTreeSet<String>>;
 const RELEASE: &str = "5a6de9b2";
 /// The depth to which the fields of nested schemas are listed.
 const SCHEMA_DEPTH_MAX: usize = 8;
-/// What was removed on purpose, with an upgrade step in the changelog.
+/// The names that were removed on purpose, each with an upgrade step in the changelog.
 const REMOVED: &[&str] = &["route DELETE /v1/groups/{}/members/{}: commit"];
 /// The commands whose JSON output is compared.
 const OUTPUTS: &[&str] = &[

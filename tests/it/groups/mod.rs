@@ -704,7 +704,7 @@ async fn a_member_can_seek_and_resets_its_offset_when_records_are_gone() {
     cluster.stop().await;
 }
 
-/// Polls until the member is told that records were removed before it read them.
+/// Polls until the error for removed records arrives.
 async fn await_gap(member: &mut Member) {
     let error = eventually("the poll fails", async || {
         member.try_poll(Duration::from_millis(100)).await.map(|it| assert!(it.is_empty())).err()

@@ -48,7 +48,7 @@ declare_call!(GetHolds => CoordinatorHolds, 60, Safe);
 declare_call!(StartAddedPartitions => (), 61, Safe);
 
 impl ConsumerGroups {
-    /// Returns what all groups hold in `partitions`. Fails unless every coordinator responds.
+    /// Returns the holds of all groups on `partitions`. Fails unless every coordinator responds.
     #[boxed]
     pub(crate) async fn holds(
         &self,

@@ -187,13 +187,13 @@ pub struct Poll {
     /// A soft limit on the stored size of the returned batches. No batch is added once it is
     /// reached, but the first batch is always returned.
     pub bytes_max: usize,
-    /// What shows that the client has the last delivery.
+    /// The confirmation of the last delivery.
     pub confirmation: Confirmation,
-    /// What happens if records were removed before the member read them.
+    /// The policy for records that were removed before the member read them.
     pub gaps: Gaps,
 }
 
-/// What shows that a member has processed its last delivery.
+/// The evidence that a member has processed its last delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Confirmation {
     /// The client names the last delivery that it has processed. A later one is sent again.
@@ -210,7 +210,7 @@ impl Confirmation {
     pub const NOTHING: Self = Self::Delivery(0);
 }
 
-/// What a poll does if the member's position is below the log start offset.
+/// The policy for a member's position that is below the log start offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Gaps {
     /// It commits the log start offset and fails, so the group learns of the gap once. The offsets

@@ -1,4 +1,4 @@
-//! The readers for which a retention that nobody chose waits.
+//! The readers for which the default retention waits.
 //!
 //! | holder | holds a partition from |
 //! |---|---|
@@ -7,7 +7,7 @@
 //! | a queue that writes dead letters to the topic | the start, unless a queue or group reads them |
 //! | unknown, because a coordinator or the controller does not respond | the start |
 //!
-//! The leader of a partition asks only when it is about to remove something.
+//! The leader of a partition looks up the holds only before a deletion.
 
 use crate::groups::ConsumerGroups;
 use crate::replicas::{READ_TIMEOUT, Replicas, format_size};
@@ -35,7 +35,7 @@ const HELD_TOPICS_MAX: usize = 20;
 pub(super) enum Holder {
     Queue(String),
     Group(String),
-    /// The queue whose dead letters nobody reads.
+    /// The queue whose dead letters have no reader.
     DeadLetters(String),
     /// The readers could not be determined.
     Unknown,
@@ -94,7 +94,7 @@ impl HeldTopic {
     }
 }
 
-/// Requests what a broker found to be held in its last check.
+/// Requests the held topics from a broker's last retention check.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetHeldTopics;
 
@@ -110,7 +110,7 @@ pub struct Holds {
     router: Arc<Router>,
     replicas: Arc<Replicas>,
     groups: Arc<ConsumerGroups>,
-    /// What the last check found in the partitions that this node led.
+    /// The held records of the partitions that this node led at the last check.
     held: Mutex<Vec<(GroupId, HeldTopic)>>,
 }
 

@@ -250,7 +250,7 @@ impl Serve<BeginRequest> for Transactions {
         if let (Reply::Leased(Lease { id, serial, .. }), Some(key)) = (&reply, key) {
             let is_archived = Box::pin(leader.is_archived(key)).await;
             if is_archived != Ok(false) {
-                // Nobody gets the lease, so the transaction times out if this fails.
+                // No request gets the lease, so the transaction times out if this fails.
                 let (id, serial, cause) = (id.clone(), *serial, AbortCause::Producer);
                 Box::pin(leader.execute(Action::Abort { id, serial, cause })).await.ok();
                 return is_archived.map(|_| Reply::Duplicate { batches: None, ending: None });

@@ -14,7 +14,7 @@
 //! Invariants:
 //! - The log is not purged beyond the entry of a run. A run is moved to the end of the log instead,
 //!   so it does not hold trimmed records on the disk.
-//! - A lookup never misses a key of an unexpired run. If it cannot tell, it fails. The exception is
+//! - A lookup never misses a key of an unexpired run. If in doubt, it fails. The exception is
 //!   a run whose entry was discarded as lost.
 
 mod index;
@@ -39,7 +39,7 @@ use tokio::time::{Instant, timeout_at};
 pub const RUN_KEYS: usize = 2048;
 /// The number of keys that a table should be able to take before it evicts one that is in no run.
 pub const HEADROOM_KEYS: usize = 2 * RUN_KEYS;
-/// What a run counts toward the size limit of a checkpoint.
+/// The maximum size of a run in a checkpoint.
 pub const RUN_BYTES: usize = 18;
 /// The timeout of each proposal of [`KeyArchive::maintain`].
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -57,7 +57,7 @@ pub trait ArchivedKey: Copy + Send + Sync + 'static {
     fn decode(entry: &[u8]) -> Option<ArchiveCommand<Self>>;
 }
 
-/// What a leader needs to use an archive.
+/// The leader's context for one operation on an archive.
 #[derive(Clone, Copy)]
 pub struct ArchiveContext<'a> {
     pub group: &'a Group,
@@ -204,7 +204,7 @@ impl<K: ArchivedKey> KeyArchive<K> {
         state.unindexed_run(context).is_some() || state.runs_of(id) != Ok(Vec::new())
     }
 
-    /// Reads what [`Self::find`] needs for an id.
+    /// Loads the archived keys with an id for [`Self::find`].
     pub async fn recall(&self, id: u64, context: ArchiveContext<'_>) -> Result<Recalled<K>, Error> {
         if !self.needs_recall(id, context) {
             return Ok(Recalled { _lookup: None });

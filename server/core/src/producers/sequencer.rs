@@ -112,7 +112,7 @@ pub enum ClaimResult {
     Deposed,
 }
 
-/// What the leader must do with the archive before it claims a batch of a new id.
+/// The leader's work on the archive before it claims a batch of a new id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ArchiveWork {
     LookUp,
@@ -225,7 +225,7 @@ impl ProducerStateManager {
         self.archive.find(ArchivedBatch::id_of(batch), |it| it.concerns(batch))
     }
 
-    /// Returns the work that a batch needs before its claim, if any. `has_level` tells whether the
+    /// Returns the work that a batch needs before its claim, if any. `has_level` is whether the
     /// cluster allows archives.
     pub fn archive_work(
         &self,

@@ -262,7 +262,7 @@ impl QueueSettings {
         ] {
             let low = settings.get::<u64>(lower);
             let high = settings.get::<u64>(upper);
-            // The maximum simply caps a back-off that nobody chose.
+            // The maximum caps the default back-off instead of conflicting with it.
             let is_capped = lower == names::BACKOFF && !settings.overrides.contains_key(lower);
             if low > high && !is_capped {
                 let lower = QueueSetting::named(lower)?.label();

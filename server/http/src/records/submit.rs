@@ -17,7 +17,7 @@ use server_core::error::{Error, ErrorKind};
 
 /// The format of a request's body.
 pub(crate) trait BodyFormat: Copy + Send + Sync {
-    /// What the response needs to know about the body.
+    /// The facts about the body that the response includes.
     type Summary: Send;
 
     /// Returns the type under which the body counts in the fingerprint of a request.

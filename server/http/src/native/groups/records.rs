@@ -2,7 +2,7 @@
 //!
 //! A delivery has a number. A client confirms a delivery by sending that number with its next
 //! request. An older number means that a response was lost, and those records are delivered again.
-//! Without a number, the server cannot tell, so it refuses the request.
+//! Without a number, the outcome is unknown, so the server refuses the request.
 
 use crate::auth::RequestPrincipal;
 use crate::codec::media::MediaType;
