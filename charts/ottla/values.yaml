@@ -25,7 +25,12 @@ storage:
   size: 100Gi
   className: ""
 
+# How a change reaches the pods. By default, Kubernetes restarts one at a time. `rollingUpdate: {partition: N}` updates only the
+# pods from ordinal N on, and `type: OnDelete` only those that you delete.
+updateStrategy: {}
+
 # The time that a pod has to hand over its replicas in a scale-down. Other stops end within about three minutes.
+# If Helm waits for a scale-down, as with --wait or --rollback-on-failure, give it as long with --timeout.
 # If a Karpenter NodePool has a terminationGracePeriod, keep this well below it, or Karpenter ignores the disruption budget.
 terminationGracePeriodSeconds: 86400
 
@@ -42,14 +47,24 @@ zones:
   label: topology.kubernetes.io/zone
 
 security:
-  # Requires TLS and a login. Otherwise, every client that can connect is an administrator.
-  enabled: false
-  # An existing Secret. With security, the default is NAME-tls. Without, it has cluster.secret, and the default is a new one.
+  # Unset: TLS and a login, with a generated CA and password.
+  # true:  TLS and a login, with your own certificates, unless generateCertificates is true.
+  # false: neither, so every client that can connect is an administrator.
+  enabled: null
+  # Lets each pod issue and renew its certificate with the CA in the Secret. This is the default while `enabled` is unset.
+  generateCertificates: null
+  # An existing Secret, which has:
+  #   ca.crt, ca.key and admin.password for generated certificates. By default, the chart generates NAME-security.
+  #   ca.crt, admin.password, node-ID.crt and node-ID.key for your own certificates. The default is NAME-tls.
+  #   cluster.secret for an unsecured cluster. By default, the chart generates NAME.
   secretName: ""
+  # Further names for generated certificates and those of cert-manager, besides the names of the Services and of `external`.
+  dnsNames: []
   certManager:
     # Requests the node certificates from cert-manager. The Secret above then needs only admin.password.
     enabled: false
     # A private CA for this cluster alone: anyone who gets a certificate from it can choose a user name.
+    # Its key must never change. Without a name, the chart creates such a CA.
     issuerRef:
       name: ""
       kind: Issuer
@@ -57,7 +72,7 @@ security:
     clusterId: ""
     # The node ids that get a certificate. A pod's first id is its ordinal plus one, and each later one is 100 higher.
     nodeIds: [1, 2, 3, 4, 5, 101, 102, 103, 104, 105]
-    # Further names for the certificates, besides those of the Services and of `external`.
+    # Adds to security.dnsNames.
     dnsNames: []
     clusterDomain: cluster.local
 

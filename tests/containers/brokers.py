@@ -6,6 +6,11 @@ import support
 from support import wait_for
 
 IMAGE = "registry.example/ottla:0.7.0"
+OLD_IMAGE = "registry.example/ottla:0.6.0"
+
+
+def install(*values):
+    return ["helm", "install", "ottla", "./ottla-chart", f"--set=image={IMAGE}", *(f"--set={value}" for value in values)]
 
 
 def upgrade(*values):

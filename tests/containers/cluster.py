@@ -19,9 +19,8 @@ NODE_ADDRESS, OUTSIDE_ADDRESS = "192.0.2.1", "192.0.2.2"
 POD_RANGE, BRIDGE_ADDRESS = "10.244.0.0/16", "10.244.0.1"
 SERVICE_RANGE, API_ADDRESS = "10.96.0.0/16", "10.96.0.1"
 PAUSE_IMAGE = "localhost/pause:1"
-# A released volume is not used again.
-# A released volume is never reused, and the whole scenario claims more than thirty.
-VOLUMES = 60
+# A released volume is never reused, and the whole scenario claims about fifty.
+VOLUMES = 80
 DUMPED_LINES = 60
 CONTAINERD_SETTINGS = f"""
 version = 2

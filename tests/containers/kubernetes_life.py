@@ -1,4 +1,4 @@
-"""The life of a secured cluster under load from inside and outside, driven by the commands of the manual."""
+"""The lives of two secured clusters under load from inside and outside, driven by the commands of the manual."""
 
 import hashlib
 import json
@@ -10,22 +10,24 @@ from pathlib import Path
 import kubernetes_installs as installs
 import support
 import yaml
-from brokers import IMAGE, Brokers, upgrade
-from load import Load, secured
+from brokers import IMAGE, OLD_IMAGE, Brokers, upgrade
+from load import Load
 from manual import Manual
 from support import passed, wait_for
 
-OLD_IMAGE = "registry.example/ottla:0.6.0"
 OUTSIDE = "kafka.example:30092"
 # The consumers of the backlog together read nearly ten times the memory of the three pods.
 BACKLOG_RECORDS, BACKLOG_RECORD_BYTES, BACKLOG_PARTITIONS, BACKLOG_CONSUMERS = 3000, 100_000, 48, 48
 
 
+def served_certificates():
+    return [ssl.PEM_cert_to_DER_cert(ssl.get_server_certificate((f"ottla-{it}.ottla", 8080))) for it in range(3)]
+
+
 class Life:
     def __init__(self, cluster, manual):
         self.cluster, self.manual, self.brokers, self.loads = cluster, manual, Brokers(cluster), []
-        self.ca, self.credentials = Path("ottla-security/ca.crt").resolve(), Path("ottla-security/admin.password")
-        self.settings = secured(self.ca, *self.credentials.read_text().strip().split(":"))
+        self.ca, self.credentials, self.settings = "ca.crt", "admin.password", installs.saved_login(manual)
         self.kcat = ["kcat", "-b", self.brokers.bootstrap, *(f"-X{key}={value}" for key, value in self.settings.items())]
 
     def start_load(self, topic, outside=False):
@@ -50,11 +52,6 @@ class Life:
         passed(f"{step}; longest gaps " + ", ".join(f"{load.mark()['longest_gap']:.1f} s" for load in self.loads))
 
     def upgrade_from_the_last_release(self):
-        manifests = support.run(os.environ["OLD_OTTLA"], "generate", "kubernetes", "--secure", "--image", OLD_IMAGE)
-        self.cluster.kubectl("apply", "--filename=-", stdin=manifests)
-        self.cluster.kubectl("rollout", "status", "statefulset", "ottla")
-        self.start_load("orders")
-
         self.manual.run("From plain manifests", 0)
         self.survived("Helm takes over the last release")
         for image in [OLD_IMAGE, IMAGE]:
@@ -81,6 +78,43 @@ class Life:
         self.manual.run("Rolling updates")
         assert set(before).isdisjoint(self.brokers.processes())
         self.survived("a rolling restart")
+
+    def undo_a_bad_update(self):
+        before = self.brokers.processes()
+        support.run(*upgrade("settings.no-such-setting=1", "updateStrategy.rollingUpdate.partition=2"))
+        self.brokers.wait_for_log(2, "--no-such-setting")
+        self.manual.run("Rolling updates", 1)
+        self.brokers.wait_until_healthy(1, 2, 3)
+        assert self.brokers.processes()[:2] == before[:2]
+        self.survived("a bad update is undone")
+
+    def return_with_a_new_id(self):
+        for nodes in [(1, 2, 3, 4), (1, 2, 3), (1, 2, 3, 104), (1, 2, 3)]:
+            support.run(*upgrade(f"replicas={len(nodes)}"))
+            self.brokers.wait_until_healthy(*nodes)
+        self.survived("a pod leaves, and returns with a new id")
+
+    def signal(self, ordinal, program, signal):
+        """Signals the only process of a pod that runs `program`."""
+        lines = self.brokers.kubectl("exec", f"ottla-{ordinal}", "--", "sh", "-c", "grep -s '' /proc/[0-9]*/comm || true").splitlines()
+        (pid,) = (line.split("/")[2] for line in lines if line.endswith(f":{program}"))
+        # The container may end before `kubectl exec` has its status.
+        support.attempt("kubectl", "exec", f"ottla-{ordinal}", "--", "sh", "-c", f"kill -{signal} {pid}")
+
+    def renew_generated_certificates(self):
+        processes = self.brokers.processes()
+        self.signal(2, "ottla", "KILL")
+        wait_for("the container has restarted", lambda: self.brokers.processes() != processes)
+        self.brokers.wait_until_healthy(1, 2, 3)
+        processes = self.brokers.processes()
+        for _day in range(2):
+            old = served_certificates()
+            for ordinal in range(3):
+                self.signal(ordinal, "sleep", "TERM")
+            wait_for("every pod serves a new certificate", lambda old=old: set(old).isdisjoint(served_certificates()))
+        self.brokers.wait_until_healthy(1, 2, 3)
+        assert self.brokers.processes() == processes
+        self.survived("the pods renew their certificates, also after a crash")
 
     def scale_up_and_down(self):
         before = self.brokers.processes()
@@ -120,15 +154,12 @@ class Life:
         self.start_load("refunds", outside=True)
 
     def renew_certificates(self):
-        def served():
-            return [ssl.PEM_cert_to_DER_cert(ssl.get_server_certificate((f"ottla-{it}.ottla", 8080))) for it in range(3)]
-
-        processes, old = self.brokers.processes(), served()
+        processes, old = self.brokers.processes(), served_certificates()
         self.manual.run("Renewing certificates")
-        self.manual.run("TLS and authentication", 1)
+        self.manual.run("Your own certificates", 1)
         new = [ssl.PEM_cert_to_DER_cert(Path(f"keys/node-{node}.crt").read_text()) for node in [101, 102, 103]]
         assert set(old).isdisjoint(new)
-        wait_for("every pod serves its new certificate", lambda: served() == new)
+        wait_for("every pod serves its new certificate", lambda: served_certificates() == new)
         assert self.brokers.processes() == processes
         self.survived("the certificates are renewed")
 
@@ -173,14 +204,31 @@ def prepare(cluster, manual):
     cluster.build_image(os.environ["OLD_OTTLA"], OLD_IMAGE)
     support.write("/etc/hosts", Path("/etc/hosts").read_text() + f"{cluster.node_address} kafka.example\n")
     manual.run("Installing", 0)
+    # The kernel rounds this limit down to whole pages.
+    values = Path("ottla-chart/values.yaml")
+    values.write_text(values.read_text().replace("memory: 2Gi", "memory: 2G"))
 
 
-def run(cluster):
-    manual = Manual()
-    prepare(cluster, manual)
-    for part in [installs.defaults, installs.plain_manifests, installs.cert_manager, installs.existing_secret]:
-        part(cluster, manual)
+def with_generated_certificates(cluster, manual):
+    manual.run("Installing", 1)
     life = Life(cluster, manual)
+    life.start_load("orders")
+    life.open_to_the_outside()
+    life.renew_generated_certificates()
+    life.undo_a_bad_update()
+    life.return_with_a_new_id()
+    life.lose_one_volume()
+    life.lose_two_volumes()
+    life.verify_loads()
+    installs.uninstall(life.brokers, manual)
+
+
+def with_own_certificates(cluster, manual):
+    manifests = support.run(os.environ["OLD_OTTLA"], "generate", "kubernetes", "--secure", "--image", OLD_IMAGE)
+    cluster.kubectl("apply", "--filename=-", stdin=manifests)
+    cluster.kubectl("rollout", "status", "statefulset", "ottla")
+    life = Life(cluster, manual)
+    life.start_load("orders")
     life.upgrade_from_the_last_release()
     life.open_to_the_outside()
     life.restart()
@@ -192,4 +240,17 @@ def run(cluster):
     life.change_a_port()
     life.scrape()
     life.verify_loads()
+
+
+def run(cluster):
+    manual = Manual()
+    prepare(cluster, manual)
+    installs.defaults(cluster, manual)
+    with_generated_certificates(cluster, manual)
+    installs.unsecured_release(cluster, manual)
+    installs.rendered_without_a_cluster(cluster, manual)
+    installs.plain_manifests(cluster)
+    installs.cert_manager(cluster, manual)
+    installs.existing_secret(cluster, manual)
+    with_own_certificates(cluster, manual)
     assert not manual.unused, f"no step runs these blocks of the manual: {manual.unused}"

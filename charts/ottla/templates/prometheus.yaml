@@ -13,7 +13,7 @@ spec:
     matchLabels: { app: {{ $name | quote }} }
   podMetricsEndpoints:
     - port: http
-      {{- if .Values.security.enabled }}
+      {{- if ne (include "ottla.certificates" .) "none" }}
       scheme: https
       tlsConfig:
         # Prometheus connects to the address of a pod, which no certificate covers.
@@ -21,11 +21,7 @@ spec:
         ca:
           secret:
             key: ca.crt
-            {{- if .Values.security.certManager.enabled }}
-            name: {{ include "ottla.nodeSecretName" (list . (first .Values.security.certManager.nodeIds)) }}
-            {{- else }}
-            name: {{ include "ottla.secretName" . | quote }}
-            {{- end }}
+            name: {{ include "ottla.caSecretName" . | quote }}
       {{- with .Values.prometheus.credentialsSecret }}
       basicAuth:
         username: { name: {{ quote . }}, key: username }

@@ -6,7 +6,29 @@ metadata:
   name: {{ $name }}-state
   {{- include "ottla.metadata" . | nindent 2 }}
   annotations: { helm.sh/resource-policy: keep }
-{{- if not (or .Values.security.enabled .Values.security.secretName) }}
+{{- $certificates := include "ottla.certificates" . }}
+{{- if and (eq $certificates "pods") (not .Values.security.secretName) }}
+{{- $data := (lookup "v1" "Secret" .Release.Namespace (include "ottla.secretName" .)).data }}
+{{- if not $data }}
+  {{- /* The name of a CA is the id of its cluster. Nothing renews the CA, and every client has a copy, so it lasts a century. */}}
+  {{- $cluster := include "ottla.clusterId" . | default uuidv4 }}
+  {{- $key := genPrivateKey "ecdsa" }}
+  {{- $ca := genCAWithKey $cluster 36500 $key }}
+  {{- /* Ottla reads PKCS #8, which for P-256 is a constant header before Helm's SEC 1 key (RFC 5208, RFC 5915). */}}
+  {{- $der := print (b64dec "MIGTAgEAMBMGByqGSM49AgEGCCqGSM49AwEHBHk=") (regexReplaceAll "-----[A-Z ]+-----|\\s" $key "" | b64dec) }}
+  {{- $pem := printf "-----BEGIN PRIVATE KEY-----\n%s\n-----END PRIVATE KEY-----\n" (regexFindAll ".{1,64}" (b64enc $der) -1 | join "\n") }}
+  {{- $login := print "admin:" (randAlphaNum 32) }}
+  {{- $data = dict "cluster.id" (b64enc $cluster) "ca.crt" (b64enc $ca.Cert) "ca.key" (b64enc $pem) "admin.password" (b64enc $login) }}
+{{- end }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ include "ottla.secretName" . | quote }}
+  {{- include "ottla.metadata" . | nindent 2 }}
+  annotations: { helm.sh/resource-policy: keep }
+data: {{ toJson $data }}
+{{- else if and (eq $certificates "none") (not .Values.security.secretName) }}
 {{- $existing := lookup "v1" "Secret" .Release.Namespace $name | dig "data" "cluster.secret" "" }}
 ---
 apiVersion: v1

@@ -1,7 +1,9 @@
 {{- $name := include "ottla.name" . | quote }}
 {{- $security := .Values.security }}
+{{- $isSecure := ne (include "ottla.certificates" .) "none" }}
+{{- $issuesCertificates := eq (include "ottla.certificates" .) "pods" }}
 {{- $external := .Values.external }}
-{{- $scheme := ternary "HTTPS" "HTTP" $security.enabled }}
+{{- $scheme := ternary "HTTPS" "HTTP" $isSecure }}
 {{- $annotations := merge (dict "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" "links,tmp") .Values.podAnnotations }}
 {{- if $external.enabled }}
   {{- /* A pod reads its Service when it starts, so a change must restart it. */}}
@@ -9,7 +11,7 @@
 {{- end }}
 {{- if .Values.prometheus.annotations }}
   {{- $_ := merge $annotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" "8080") }}
-  {{- if $security.enabled }}
+  {{- if $isSecure }}
     {{- $_ := set $annotations "prometheus.io/scheme" "https" }}
   {{- end }}
 {{- end }}
@@ -37,6 +39,9 @@ spec:
   replicas: {{ .Values.replicas }}
   # A broker becomes ready only together with a majority, so all pods must start at once.
   podManagementPolicy: Parallel
+  {{- with .Values.updateStrategy }}
+  updateStrategy: {{ toJson . }}
+  {{- end }}
   selector:
     matchLabels: { app: {{ $name }} }
   # Nothing in the template depends on the number of pods, so scaling restarts none.
@@ -87,10 +92,14 @@ spec:
         - name: ottla
           image: {{ .Values.image | quote }}
           imagePullPolicy: {{ .Values.imagePullPolicy }}
+          {{- if $issuesCertificates }}
+          command: [sh, -c, {{ .Files.Get "files/start.sh" | replace "$" "$$" | toJson }}, start, ottla, server]
+          {{- else }}
           command: [ottla, server]
+          {{- end }}
           args:
             - --pod=$(POD_NAME)
-            {{- if $security.enabled }}
+            {{- if $isSecure }}
             - --secure=/run/ottla
             {{- else }}
             - --cluster-secret-file=/etc/ottla/cluster.secret
@@ -127,9 +136,14 @@ spec:
               valueFrom: { fieldRef: { fieldPath: status.hostIP } }
             {{- end }}
             - { name: OTTLA_DATA, value: /data }
-            - name: OTTLA_MEMORY_LIMIT_BYTES
-              valueFrom: { resourceFieldRef: { resource: limits.memory, divisor: "1" } }
-            {{- if $security.enabled }}
+            {{- if $issuesCertificates }}
+            {{- $names := $security.dnsNames | default list }}
+            {{- if $external.enabled }}
+            {{- $names = concat $names (list (replace "{pod}" "$(POD_NAME)" $external.host) $external.bootstrapHost) }}
+            {{- end }}
+            - { name: CERTIFICATE_NAMES, value: {{ compact $names | uniq | join "+" | quote }} }
+            {{- end }}
+            {{- if $isSecure }}
             # These three let `kubectl exec` run commands as the administrator.
             - { name: OTTLA_SERVER, value: "https://localhost:8080" }
             - { name: OTTLA_CA, value: /run/ottla/ca.crt }
@@ -172,7 +186,13 @@ spec:
           resources: {{ toJson $resources }}
           volumeMounts:
             - { name: data, mountPath: /data }
+            {{- if $issuesCertificates }}
+            - { name: keys, mountPath: /etc/ottla-security, readOnly: true }
+            - { name: state, mountPath: /etc/ottla-state, readOnly: true }
+            - { name: issued, mountPath: /etc/ottla }
+            {{- else }}
             - { name: keys, mountPath: /etc/ottla, readOnly: true }
+            {{- end }}
             - { name: links, mountPath: /run/ottla }
             # `ottla inspect` and `ottla recover` work on a temporary copy.
             - { name: tmp, mountPath: /tmp }
@@ -197,6 +217,11 @@ spec:
                     - { key: ca.crt, path: node-{{ int . }}.ca.crt }
               {{- end }}
               {{- end }}
+        {{- if $issuesCertificates }}
+        - { name: state, configMap: { name: {{ include "ottla.name" . }}-state, optional: true } }
+        # In memory, the keys reach no disk, and a full one cannot stop a renewal.
+        - { name: issued, emptyDir: { medium: Memory } }
+        {{- end }}
         - { name: links, emptyDir: {} }
         - { name: tmp, emptyDir: {} }
         {{- range .Values.volumes }}
