@@ -305,7 +305,7 @@ async fn run(command: Command, client: &Client, output: &mut Output) -> Result<E
             or_interrupt(commands::cluster::run(command, client, output)).await
         }
         Command::Config(command) => {
-            or_interrupt(commands::config::run(command, client, output)).await
+            or_interrupt(Box::pin(commands::config::run(command, client, output))).await
         }
         Command::Top(args) => or_interrupt(commands::top::run(args, client, output)).await,
         Command::Events(args) => or_interrupt(commands::events::run(args, client, output)).await,

@@ -112,6 +112,13 @@ impl Call {
         self
     }
 
+    /// Appends an encoded parameter to the query.
+    pub(super) fn with_query(mut self, parameter: &str) -> Self {
+        self.target.push(if self.target.contains('?') { '&' } else { '?' });
+        self.target.push_str(parameter);
+        self
+    }
+
     /// Sets the request body to `body`, serialized as JSON.
     pub fn json(self, body: &impl Serialize) -> Self {
         let body = serde_json::to_vec(body).expect("a body with string keys is serializable");

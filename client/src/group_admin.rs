@@ -17,12 +17,19 @@ pub enum ResetTo {
     /// This offset, clamped to the range of available offsets.
     Offset(u64),
     /// The first record at or after this time, in milliseconds since the Unix epoch.
+    #[serde(serialize_with = "serialize_time")]
     Timestamp(i64),
     /// The committed offset, moved forward by this many records, or backward if the number is
     /// negative.
     Shift(i64),
     /// This many records before the end of the partition.
     Last(u64),
+}
+
+/// The broker refuses a number that is implausible as milliseconds, but not its date.
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn serialize_time<S: serde::Serializer>(ms: &i64, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&protocol::timestamp::to_text(*ms))
 }
 
 /// A request to reset a group's offsets.
@@ -34,6 +41,11 @@ pub struct Reset {
     pub topics: Vec<String>,
     /// Whether to compute the new offsets without committing them.
     pub dry_run: bool,
+}
+
+#[derive(Deserialize)]
+struct ResetResponse {
+    offsets: Vec<ResetRow>,
 }
 
 fn group_path(group: &str, suffix: &str) -> String {
@@ -58,17 +70,21 @@ impl Client {
 
     /// Resets a group's offsets. For a dry run, only returns the offsets that would be committed.
     pub async fn reset_group(&self, group: &str, reset: &Reset) -> Result<Vec<ResetRow>, Error> {
-        #[derive(Deserialize)]
-        struct ResetResponse {
-            offsets: Vec<ResetRow>,
-        }
         let call = Call::new(Method::POST, group_path(group, "/reset")).json(reset);
-        let ResetResponse { offsets } = self.call(&call).await?.json()?;
+        let ResetResponse { offsets } = self.call_guarded(call).await?.json()?;
         Ok(offsets)
+    }
+
+    /// Commits exactly the offsets that a dry run has returned. Fails with status 409 if the group
+    /// has committed others since.
+    pub async fn apply_reset(&self, group: &str, previewed: &[ResetRow]) -> Result<(), Error> {
+        let body = serde_json::json!({ "to": { "previewed": previewed } });
+        let call = Call::new(Method::POST, group_path(group, "/reset")).json(&body);
+        self.call_guarded(call.repeatable()).await.map(drop)
     }
 
     /// Deletes a group that has no members.
     pub async fn delete_group(&self, group: &str) -> Result<(), Error> {
-        self.call(&Call::new(Method::DELETE, group_path(group, ""))).await.map(drop)
+        self.call_guarded(Call::new(Method::DELETE, group_path(group, ""))).await.map(drop)
     }
 }

@@ -60,6 +60,7 @@ mod counts;
 mod error;
 mod group_admin;
 mod groups;
+mod guard;
 mod identity;
 mod json_record;
 mod leaders;
@@ -153,6 +154,7 @@ pub struct Client {
     isolation: Isolation,
     /// The rack that the client is in, if fetches should use the replicas there.
     rack: Option<Arc<str>>,
+    consent: guard::Consent,
 }
 
 impl Client {
@@ -210,6 +212,7 @@ impl Client {
             pending: None,
             isolation: Isolation::Committed,
             rack: None,
+            consent: guard::Consent::None,
         })
     }
 
@@ -331,6 +334,7 @@ impl Client {
     /// request, or it is idempotent. Brokers that appear hung are tried again until `deadline`,
     /// because they may only be slow.
     pub async fn send(&self, call: &Call, deadline: Instant) -> Result<CallResponse, Error> {
+        self.check_preview(call)?;
         let attempt = self.pending.as_ref().and_then(|pending| pending.begin(call));
         let result = self.send_to_any(call, deadline, attempt.as_ref()).await;
         if let Some(attempt) = attempt {

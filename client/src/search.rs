@@ -13,6 +13,7 @@ use protocol::path::segment;
 use protocol::{PartitionId, TopicName, WriteOutcome};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::{fmt, io};
@@ -41,7 +42,8 @@ pub struct SearchFilter {
     /// `/customer/id=17`.
     pub json: Option<String>,
     /// Whether the conditions apply to the decoded JSON of records that name a schema in the
-    /// brokers' schema registry. Matches are still returned with their original bytes.
+    /// brokers' schema registry. Matches are still returned with their original bytes, and
+    /// [`Search::key_schema`] and [`Search::value_schema`] have their JSON.
     pub decode: bool,
 }
 
@@ -68,6 +70,14 @@ pub struct Search {
     ranges: BTreeMap<PartitionId, Range<u64>>,
     response: Option<SearchResponse>,
     undecoded_records: u64,
+    last_match: Decodings,
+}
+
+/// The `key_schema` and `value_schema` of a record line.
+#[derive(Default)]
+struct Decodings {
+    key: Option<Box<RawValue>>,
+    value: Option<Box<RawValue>>,
 }
 
 /// A response that is being read.
@@ -126,6 +136,7 @@ impl Client {
             ranges,
             response: None,
             undecoded_records: 0,
+            last_match: Decodings::default(),
         }
     }
 }
@@ -177,6 +188,17 @@ impl Search {
         self.undecoded_records
     }
 
+    /// Returns the HTTP API's `key_schema` of the last match, with its decoded key or the reason
+    /// why it has none. See [`SearchFilter::decode`].
+    pub fn key_schema(&self) -> Option<&RawValue> {
+        self.last_match.key.as_deref()
+    }
+
+    /// Returns the `value_schema` of the last match, as [`Search::key_schema`] does for its key.
+    pub fn value_schema(&self) -> Option<&RawValue> {
+        self.last_match.value.as_deref()
+    }
+
     /// Returns the next event from one broker. After a failure that is specific to it, another
     /// broker is preferred.
     async fn attempt(&mut self) -> Result<Option<SearchEvent>, Error> {
@@ -208,9 +230,10 @@ impl Search {
                 None => self.request(broker).await?,
             };
             match response.next_line().await? {
-                Line::Record(line) => {
+                Line::Record(line, decodings) => {
                     self.response = Some(response);
                     if let Some(record) = self.accept(line)? {
+                        self.last_match = decodings;
                         return Ok(Some(SearchEvent::Match(record)));
                     }
                 }
@@ -338,18 +361,21 @@ impl SearchResponse {
 
 /// A line of a response.
 enum Line {
-    Record(JsonRecord),
+    Record(JsonRecord, Decodings),
     Progress(ProgressLine),
 }
 
 impl Line {
     /// Parses a line. An error line becomes the error that it describes.
     fn parse(line: &str) -> Result<Self, Error> {
-        /// The fields that identify the kind of a line.
+        /// The fields that identify the kind of a line, and those that only a search adds to a
+        /// record.
         #[derive(Deserialize)]
         struct Kind {
             error_code: Option<u32>,
             offset: Option<u64>,
+            key_schema: Option<Box<RawValue>>,
+            value_schema: Option<Box<RawValue>>,
         }
         fn json<T: DeserializeOwned>(line: &str) -> Result<T, Error> {
             serde_json::from_str(line)
@@ -363,7 +389,9 @@ impl Line {
                 let error = ErrorBody { outcome: Some(WriteOutcome::NotAppended), ..json(line)? };
                 Err(Error::Refused { status, error, retry_after: None })
             }
-            Kind { offset: Some(_), .. } => json(line).map(Self::Record),
+            Kind { offset: Some(_), key_schema: key, value_schema: value, .. } => {
+                Ok(Self::Record(json(line)?, Decodings { key, value }))
+            }
             Kind { .. } => json(line).map(Self::Progress),
         }
     }

@@ -4,6 +4,7 @@ use super::call::server_timeout;
 use super::{Call, CallKind, Client, Error, Isolation};
 use bytes::Bytes;
 use protocol::api::{BrokerView, ClusterView, HealthReport, SettingView, TopicSummary, TopicView};
+use protocol::timestamp::to_text;
 use protocol::{PartitionId, TopicName};
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
@@ -229,7 +230,7 @@ impl Client {
     /// Deletes a topic.
     pub async fn delete(&self, topic: &TopicName) -> Result<(), Error> {
         let call = Call::new(Method::DELETE, format!("/v1/topics/{topic}")).forward_timeout();
-        self.call(&call).await.map(drop)
+        self.call_guarded(call).await.map(drop)
     }
 
     /// Changes a topic's settings. `Some` sets a value, and `None` restores the default.
@@ -239,8 +240,9 @@ impl Client {
         changes: &BTreeMap<String, Option<String>>,
     ) -> Result<Vec<SettingView>, Error> {
         let target = format!("/v1/topics/{topic}/config");
-        let response =
-            self.call(&Call::new(Method::PATCH, target).json(changes).forward_timeout()).await?;
+        let response = self
+            .call_guarded(Call::new(Method::PATCH, target).json(changes).forward_timeout())
+            .await?;
         response.json().map(|SettingsResponse { config }| config)
     }
 
@@ -257,14 +259,15 @@ impl Client {
         changes: &BTreeMap<String, Option<String>>,
     ) -> Result<Vec<SettingView>, Error> {
         let call = Call::new(Method::PATCH, "/v1/cluster/config").json(changes).repeatable();
-        self.call(&call.forward_timeout()).await?.json().map(|SettingsResponse { config }| config)
+        let response = self.call_guarded(call.forward_timeout()).await?;
+        response.json().map(|SettingsResponse { config }| config)
     }
 
     /// Increases a topic's partition count to `partitions`.
     pub async fn grow(&self, topic: &TopicName, partitions: u32) -> Result<TopicSummary, Error> {
         let change = serde_json::json!({ "partitions": partitions });
         let call = Call::new(Method::PATCH, format!("/v1/topics/{topic}")).json(&change);
-        self.call(&call.forward_timeout()).await?.json()
+        self.call_guarded(call.forward_timeout()).await?.json()
     }
 
     /// Advances a partition's log start offset to `before`, which removes the earlier records.
@@ -277,7 +280,7 @@ impl Client {
         let change = serde_json::json!({ "offset": before });
         let call =
             Call::new(Method::POST, partition_path(topic, partition_id, "/trim")).json(&change);
-        self.call(&call.forward_timeout()).await?.json()
+        self.call_guarded(call.forward_timeout()).await?.json()
     }
 
     /// Appends batches that [`Client::fetch`] returned from another log, preserving their offsets.
@@ -376,7 +379,7 @@ impl Client {
         partition_id: PartitionId,
         timestamp: i64,
     ) -> Result<u64, Error> {
-        self.first_offset_from(topic, partition_id, &format!("@{timestamp}")).await
+        self.first_offset_from(topic, partition_id, &format!("@{}", to_text(timestamp))).await
     }
 
     /// Returns the offset of the first record that a read from `position` returns, or else the end

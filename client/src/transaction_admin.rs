@@ -61,4 +61,15 @@ impl Client {
     pub async fn abort_transaction(&self, id: &str) -> Result<TransactionView, Error> {
         self.call(&Call::new(Method::POST, transaction_path(id, "/abort")?)).await?.json()
     }
+
+    /// Aborts the transaction with this [`started_at_ms`](protocol::api::TransactionSummary), and
+    /// fails if its producer has begun another one.
+    pub async fn abort_transaction_of(
+        &self,
+        id: &str,
+        started_at_ms: i64,
+    ) -> Result<TransactionView, Error> {
+        let target = transaction_path(id, &format!("/abort?started_at_ms={started_at_ms}"))?;
+        self.call(&Call::new(Method::POST, target)).await?.json()
+    }
 }

@@ -3,6 +3,7 @@
 //! key, as are `{"a": 1}` and `{"a":1}`. The order of fields and the digits of numbers are
 //! preserved, except that a topic which [sorts keys](sorts_keys) orders the fields of a key.
 
+use memchr::memchr2;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -86,14 +87,15 @@ pub fn scan(json: &str) -> JsonScan {
     let mut depth = 0_usize;
     let mut depth_max = 0;
     let mut is_loose = false;
-    let mut in_string = false;
-    let mut escaped = false;
-    for byte in json.bytes() {
+    let mut rest = json.as_bytes();
+    while let Some((byte, after)) = rest.split_first() {
+        rest = after;
         match byte {
-            _ if escaped => escaped = false,
-            b'\\' => (escaped, is_loose) = (true, true),
-            b'"' => in_string = !in_string,
-            _ if in_string => {}
+            b'"' => {
+                let (len, has_escapes) = string_tail(rest);
+                is_loose |= has_escapes;
+                rest = rest.get(len..).unwrap_or_default();
+            }
             b'{' | b'[' => {
                 depth += 1;
                 depth_max = depth_max.max(depth);
@@ -112,9 +114,10 @@ pub fn write(json: &str, output: &mut Vec<u8>) -> serde_json::Result<()> {
     let mut rest = json;
     while let Some(start) = rest.find('"') {
         write_tokens(rest.get(..start).unwrap_or_default(), output);
-        let end = string_end(rest, start);
+        let (len, has_escapes) = string_tail(rest.as_bytes().get(start + 1..).unwrap_or_default());
+        let end = start + 1 + len;
         let literal = rest.get(start..end).unwrap_or_default();
-        if literal.contains('\\') {
+        if has_escapes {
             let literal: String = serde_json::from_str(literal)?;
             serde_json::to_writer(&mut *output, &literal)?;
         } else {
@@ -126,18 +129,18 @@ pub fn write(json: &str, output: &mut Vec<u8>) -> serde_json::Result<()> {
     Ok(())
 }
 
-/// Returns the position after the closing quote of the string that begins at `start`.
-fn string_end(json: &str, start: usize) -> usize {
-    let mut escaped = false;
-    for (position, byte) in json.bytes().enumerate().skip(start + 1) {
-        match byte {
-            _ if escaped => escaped = false,
-            b'\\' => escaped = true,
-            b'"' => return position + 1,
-            _ => {}
+/// Takes the bytes after the opening quote of a string. Returns their number up to and including
+/// the closing quote, and whether they have an escape.
+fn string_tail(bytes: &[u8]) -> (usize, bool) {
+    let (mut len, mut has_escapes) = (0, false);
+    while let Some(found) = bytes.get(len..).and_then(|rest| memchr2(b'"', b'\\', rest)) {
+        len += found;
+        if bytes.get(len) == Some(&b'"') {
+            return (len + 1, has_escapes);
         }
+        (len, has_escapes) = (len + 2, true);
     }
-    json.len()
+    (bytes.len(), has_escapes)
 }
 
 /// Appends the tokens between two strings, without whitespace.

@@ -28,6 +28,9 @@ pub enum ErrorCause {
     TlsRequired,
     /// The response is not in a broker's error format, so it may come from another server.
     NoErrorBody,
+    /// The change would destroy unfinished work that the request has not accepted, or differs from
+    /// the dry run that it confirms.
+    LossNotAccepted,
     /// A cause of a later release.
     #[serde(other)]
     Unknown,
@@ -155,7 +158,8 @@ rows! {
     NotOwner           = 409 40907 STALE_MEMBER_EPOCH final NotAppended;
     /// The group still has members.
     GroupNotEmpty      = 409 40908 NON_EMPTY_GROUP final NotAppended;
-    /// The topic's cleanup policy does not allow the operation.
+    /// The topic's cleanup policy does not allow the operation, or the change would destroy
+    /// unfinished work that the request has not accepted.
     PolicyViolation    = 409 40909 POLICY_VIOLATION final NotAppended;
     /// The batch is neither the idempotent producer's next batch nor a retry of a recent one. The
     /// response includes the expected sequence number.

@@ -23,3 +23,19 @@ pub const ADDED_STARTS_LEVEL: u32 = 8;
 
 /// Topics whose JSON keys have sorted fields. An older node would store such keys unsorted.
 pub const SORTED_KEYS_LEVEL: u32 = 8;
+/// The call that returns the offsets which the members of groups still need.
+pub const HOLDS_LEVEL: u32 = 8;
+
+/// The record of the topics whose single replica was chosen, and the growth of all others.
+pub const REPLICA_GROWTH_LEVEL: u32 = 8;
+
+/// The stored fingerprints that keep a clone from its original's tier location, and their call.
+pub const FINGERPRINT_LEVEL: u32 = 8;
+/// The barrier that takes a moment of the cluster, and the rounds of mirrors.
+pub const MOMENTS_LEVEL: u32 = 8;
+
+/// The request that creates a user only if none has its name. An older controller cannot decode it.
+pub const USER_CREATION_LEVEL: u32 = 8;
+
+/// The call that waits for records in all partitions of one leader.
+pub const SHARED_WAIT_LEVEL: u32 = 8;

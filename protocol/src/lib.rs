@@ -12,6 +12,7 @@
 //!   guard        the result of a check that precedes a possible loss
 //!   levels       the feature level that each feature needs
 //!   canonical    the canonical form of JSON that is used as a key
+//!   json_field   finds a field in JSON text without building a tree
 //!   timestamp    parses and formats timestamps
 //!   path         percent-encodes a URL path segment
 //!   text         reads the text files that users supply
@@ -25,6 +26,8 @@ pub mod batch;
 pub mod canonical;
 mod error;
 pub mod guard;
+#[doc(hidden)]
+pub mod json_field;
 pub mod kafka;
 pub mod levels;
 pub mod partitioner;

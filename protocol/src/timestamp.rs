@@ -21,9 +21,38 @@ pub enum InvalidTime {
     /// The text has a time of day, but no UTC offset.
     #[error("a time without a zone: end it with Z, or with an offset such as +01:00")]
     NoZone,
+    /// The number is not plausible as milliseconds.
+    #[error("not plausible as milliseconds since 1970: it looks like {0}")]
+    WrongUnit(&'static str),
 }
 
-/// Parses a timestamp into milliseconds since the Unix epoch.
+/// Parses a time that selects records, as [`parse_exact`] does. A number must be
+/// [plausible](check_millis), because one in another unit selects all records or none.
+pub fn parse(text: &str) -> Result<i64, InvalidTime> {
+    parse_millis(text).map_or_else(|| parse_exact(text), check_millis)
+}
+
+/// Checks that a number is 0, or a time from 1973 to 5138 in milliseconds.
+pub const fn check_millis(ms: i64) -> Result<i64, InvalidTime> {
+    Err(InvalidTime::WrongUnit(match ms {
+        0 | 100_000_000_000..100_000_000_000_000 => return Ok(ms),
+        1900..3000 => "a year; write a date, such as 2027-01-01",
+        19_000_101..30_000_000 => "a date; write it with hyphens, such as 2027-01-04",
+        100_000_000..100_000_000_000 => "seconds; append 000",
+        100_000_000_000_000..100_000_000_000_000_000 => "microseconds; remove the last 3 digits",
+        100_000_000_000_000_000.. => "nanoseconds; remove the last 6 digits",
+        _ => "an offset or a duration; write a time before 1974 in RFC 3339",
+    }))
+}
+
+/// Returns a text that [`parse`] reads as `ms`, unless its year has more than four digits.
+pub fn to_text(ms: i64) -> String {
+    let date = check_millis(ms).err().and_then(|_| format(ms));
+    date.unwrap_or_else(|| ms.to_string())
+}
+
+/// Parses the timestamp of a record, which may be any number, into milliseconds since the Unix
+/// epoch.
 ///
 /// | text | meaning |
 /// |---|---|
@@ -32,7 +61,7 @@ pub enum InvalidTime {
 /// | `2026-11-21` | the start of that day in UTC |
 ///
 /// A time without a time zone is ambiguous, and is rejected with an explanatory message.
-pub fn parse(text: &str) -> Result<i64, InvalidTime> {
+pub fn parse_exact(text: &str) -> Result<i64, InvalidTime> {
     if let Some(ms) = parse_millis(text) {
         return Ok(ms);
     }
@@ -72,6 +101,29 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_number_in_another_unit_is_refused_with_that_unit() {
+        let rows = [
+            ("2027", "a year"),
+            ("20270104", "a date"),
+            ("1799000000", "seconds"),
+            ("1799000000.25", "seconds"),
+            ("1799000000000000", "microseconds"),
+            ("1799000000000000000", "nanoseconds"),
+            ("500", "an offset"),
+            ("-1", "an offset"),
+        ];
+        for (text, unit) in rows {
+            let is_named =
+                matches!(parse(text), Err(InvalidTime::WrongUnit(it)) if it.starts_with(unit));
+            assert!(is_named, "{text}: {:?}", parse(text));
+        }
+        for ms in [-1, 0, 500, 1_799_000_000, 1_799_000_000_000, 200_000_000_000_000] {
+            assert_eq!(parse(&to_text(ms)), Ok(ms));
+            assert_eq!(parse(&format(ms).unwrap()), Ok(ms));
+        }
+    }
+
+    #[test]
     fn every_timestamp_format_is_parsed() {
         const MORNING: i64 = 1_795_248_000_000;
         for (text, expected) in [
@@ -99,7 +151,7 @@ mod tests {
             ("9999-12-31T23:59:59.999Z", 253_402_300_799_999),
             ("9999-12-31", 253_402_214_400_000),
         ] {
-            assert_eq!(parse(text), Ok(expected), "{text}");
+            assert_eq!(parse_exact(text), Ok(expected), "{text}");
         }
     }
 
@@ -116,7 +168,7 @@ mod tests {
             ("2026-11-21T08:00:00", "without a zone"),
             ("2026-11-21 08:00", "without a zone"),
         ] {
-            let reason = parse(text).unwrap_err().to_string();
+            let reason = parse_exact(text).unwrap_err().to_string();
             assert!(reason.contains(expected), "{text}: {reason}");
         }
     }
@@ -138,12 +190,12 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn formatted_timestamps_round_trip(ms in -62_135_596_800_000..253_402_300_800_000_i64) {
-            assert_eq!(parse(&format(ms).unwrap()), Ok(ms));
+            assert_eq!(parse_exact(&format(ms).unwrap()), Ok(ms));
         }
 
         #[test]
         fn parsing_arbitrary_text_does_not_panic(text in "[0-9TtZz:+., -]{0,30}|.{0,20}") {
-            let _result = parse(&text);
+            let _result = parse_exact(&text);
         }
     }
 }

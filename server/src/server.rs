@@ -23,7 +23,8 @@ use node_security::NodeSecurity;
 use raft::transport::Endpoint;
 use raft::{ClusterSecret, NodeId, Timing};
 use server_broker::{
-    AccessOptions, Broker, BrokerLimits, BrokerOptions, LoginPolicy, connections_max,
+    AccessOptions, Broker, BrokerLimits, BrokerOptions, LoginPolicy, NodeFingerprint,
+    connections_max,
 };
 use server_core::config::{Config, Engine, KafkaListener, LiveConfig};
 use server_core::memory::MemoryBudgets;
@@ -36,7 +37,7 @@ use server_http::{self as http, Console, HostPolicy, HttpOptions, Limits, OtherM
 use server_kafka::{self as kafka, KafkaMetrics, KafkaOptions};
 use std::io;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::disk::RealDisk;
@@ -107,7 +108,8 @@ impl Server {
             config.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error.0))?;
             let endpoints = Endpoints::bind(&config).await?;
             let store = open_store(config.clone());
-            Box::pin(Self::start_on(config, endpoints, store, tier)).await
+            let data = Some(config.data.clone());
+            Box::pin(Self::start_in(data, config, endpoints, store, tier)).await
         })
     }
 
@@ -115,6 +117,17 @@ impl Server {
     /// real ports and disks. `store` is awaited only after the listener and security settings have
     /// been validated.
     pub async fn start_on(
+        config: Config,
+        endpoints: Endpoints,
+        store: impl Future<Output = io::Result<Store>>,
+        tier: Option<Arc<dyn ObjectStore>>,
+    ) -> io::Result<Self> {
+        Box::pin(Self::start_in(None, config, endpoints, store, tier)).await
+    }
+
+    /// `data` is the directory of `store`, if that is a real one.
+    async fn start_in(
+        data: Option<PathBuf>,
         config: Config,
         endpoints: Endpoints,
         store: impl Future<Output = io::Result<Store>>,
@@ -168,6 +181,9 @@ impl Server {
             .iter()
             .map(|listener| (listener.name.clone(), listener.advertised.clone()))
             .collect();
+        let fingerprint =
+            data.map(|data| NodeFingerprint::read(store.state(), &data, &advertise_peer));
+        let fingerprint = fingerprint.transpose()?;
         let advertised = AdvertisedAddresses {
             http: advertise_http,
             peer: advertise_peer,
@@ -176,6 +192,9 @@ impl Server {
         let live = LiveConfig::new(config.clone());
         let options = broker_options(&live, &budgets, store.clone(), advertised, secret, &security);
         let broker = Box::pin(Broker::start(options, peer)).await?;
+        if let Some(fingerprint) = fingerprint {
+            broker.tiering().set_fingerprint(fingerprint);
+        }
         if let Some(tier) = tier {
             broker.tiering().set_store(tier);
         }

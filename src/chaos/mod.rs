@@ -207,7 +207,9 @@ fn command_line(args: &ChaosArgs) -> Result<Vec<OsString>, Failure> {
 }
 
 fn create_log(path: &Path) -> Result<ProgramLog, Failure> {
-    ProgramLog::create(path).map_err(|error| Failure::file(path, &error))
+    report::create_file(path)
+        .and_then(ProgramLog::create)
+        .map_err(|error| Failure::file(path, &error))
 }
 
 async fn create_topics(args: &ChaosArgs, client: &Client) -> Result<(), Failure> {

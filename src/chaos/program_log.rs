@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io::{self, PipeWriter, Write};
-use std::path::Path;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
@@ -24,10 +23,10 @@ pub(super) struct ProgramLog {
 }
 
 impl ProgramLog {
-    pub(super) fn create(path: &Path) -> io::Result<Self> {
+    pub(super) fn create(file: File) -> io::Result<Self> {
         let (output, writer) = io::pipe()?;
         let mut reader = JoinSet::new();
-        reader.spawn(copy(pipe::Receiver::from_owned_fd(output.into())?, File::create(path)?));
+        reader.spawn(copy(pipe::Receiver::from_owned_fd(output.into())?, file));
         Ok(Self { writer, reader })
     }
 

@@ -239,11 +239,16 @@ impl Output {
         io::stdin().is_terminal() && io::stderr().is_terminal()
     }
 
-    /// Prompts for confirmation of a destructive action, and fails if the user declines. Skips the
-    /// prompt with `--yes` or without a terminal.
+    /// Prompts for confirmation of a destructive action unless `yes` is set. Fails if the user
+    /// declines, or if there is no terminal.
     pub async fn confirm(&self, yes: bool, question: &str) -> Result<(), Failure> {
-        if yes || !self.can_prompt() {
+        if yes {
             return Ok(());
+        }
+        if !self.can_prompt() {
+            let message =
+                format!("nothing was changed, because no terminal can answer: {question}");
+            return Err(Failure::new(Exit::Usage, message).hint("pass --yes to confirm"));
         }
         drop(write!(io::stderr(), "{} [y/N] ", escape_text(question)));
         let mut input = String::new();

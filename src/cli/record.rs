@@ -298,7 +298,7 @@ pub(crate) fn parse(line: &[u8]) -> Result<ParsedRecord<'_>, String> {
 }
 
 fn parse_timestamp(json: &str) -> Result<i64, String> {
-    timestamp::parse(json.trim_matches('"'))
+    timestamp::parse_exact(json.trim_matches('"'))
         .map_err(|reason| format!("has an invalid timestamp {json}: {reason}"))
 }
 

@@ -9,6 +9,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::table::Table;
 use crate::cli::wait::{Wait, no_controller};
+use crate::commands::guard::YesFlag;
 use clap::{Args, Subcommand};
 use client::{Client, MovePlan};
 use protocol::api::{BrokerView, PartitionView};
@@ -54,9 +55,8 @@ pub(crate) struct BrokerArgs {
 pub(crate) struct DecommissionArgs {
     /// The id of the broker
     broker: u64,
-    /// Skip the confirmation prompt, which appears only on a terminal
-    #[arg(long, short)]
-    yes: bool,
+    #[command(flatten)]
+    sure: YesFlag,
     #[command(flatten)]
     wait: WaitFlag,
     #[command(flatten)]
@@ -164,13 +164,13 @@ async fn decommission(
     client: &Client,
     output: &mut Output,
 ) -> Result<(), Failure> {
-    let DecommissionArgs { broker, yes, wait, plan } = args;
+    let DecommissionArgs { broker, sure, wait, plan } = args;
     if plan.dry_run {
         let plan = MovePlan { away_from: vec![broker], to: successor, ..MovePlan::default() };
         return show_plan(plan, client, output).await;
     }
     let question = format!("Move all replicas off broker {broker} and remove it permanently?");
-    output.confirm(yes, &question).await?;
+    output.confirm(sure.yes, &question).await?;
     let view = client.decommission(broker, successor).await?;
     output.done(&view, format_state)?;
     if !wait.wait {

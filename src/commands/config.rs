@@ -4,6 +4,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::table::Table;
+use crate::commands::guard::{self, GuardFlags, Prompt};
 use clap::Subcommand;
 use client::Client;
 use protocol::api::SettingView;
@@ -36,6 +37,8 @@ pub(crate) enum ConfigCommand {
         /// The new value of the setting; durations and sizes accept units, such as 30s or 10MB
         #[arg(allow_hyphen_values = true)]
         value: String,
+        #[command(flatten)]
+        flags: GuardFlags,
     },
     /// Remove the cluster-wide value, so that each broker uses its own flags, environment or config
     /// file
@@ -43,6 +46,8 @@ pub(crate) enum ConfigCommand {
     Reset {
         /// The setting to reset
         name: String,
+        #[command(flatten)]
+        flags: GuardFlags,
     },
 }
 
@@ -52,7 +57,7 @@ pub(crate) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let (name, value) = match command {
+    let (name, value, flags) = match command {
         ConfigCommand::List => {
             output.result(&client.cluster_config().await?, |settings| format_table(settings))?;
             return Ok(Exit::Done);
@@ -66,14 +71,32 @@ pub(crate) async fn run(
             output.result(&explain_setting(&name, client).await?, Explanation::text)?;
             return Ok(Exit::Done);
         }
-        ConfigCommand::Set { name, value } => {
+        ConfigCommand::Set { name, value, flags } => {
             let value = plain_value(&name, &value);
-            (name, Some(value))
+            (name, Some(value), flags)
         }
-        ConfigCommand::Reset { name } => (name, None),
+        ConfigCommand::Reset { name, flags } => (name, None, flags),
     };
-    let changes = BTreeMap::from([(name.clone(), value)]);
-    let setting = find_setting(client.set_cluster_config(&changes).await?, &name)?;
+    let changes = &BTreeMap::from([(name.clone(), value)]);
+    let apply = |client: Client| async move { client.set_cluster_config(changes).await };
+    // Every loss of a setting needs acceptance, so only a refused change needs a preview. The
+    // command then also works during an upgrade from 0.6.0, which has no dry run.
+    let applied =
+        if flags.dry_run { None } else { guard::unless_refused(apply(client.clone()).await)? };
+    let settings = if let Some(settings) = applied {
+        settings
+    } else {
+        let impact = client.preview(apply).await?;
+        let question = format!("Change {name}?");
+        if !flags
+            .review(std::slice::from_ref(&impact), (Prompt::IfLossy, &question), output)
+            .await?
+        {
+            return Ok(Exit::Done);
+        }
+        apply(client.confirming(&impact)).await?
+    };
+    let setting = find_setting(settings, &name)?;
     output.done(&setting, |setting| format_table(std::slice::from_ref(setting)))?;
     Ok(Exit::Done)
 }

@@ -14,8 +14,7 @@ mod file;
 mod queues;
 mod validate;
 
-use super::at_risk;
-use super::moves::YesFlag;
+use super::guard::{self, YesFlag};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
@@ -29,6 +28,7 @@ use copy::transfer::queue_plan::QueueStep;
 use copy::transfer::source::parse_topic_name;
 use defaults::TopicDefaults;
 use protocol::TopicName;
+use protocol::api::{Impact, ResetRow};
 use serde::Serialize;
 use server_core::config::{LIVE, check_live, plain_value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -109,6 +109,7 @@ pub(crate) async fn export(
     } else if let Some(missing) = current.missing_start_offsets().first() {
         return Err(Failure::new(Exit::Unavailable, format!("cannot read {missing}")));
     }
+    let current = Box::pin(current.without_unchosen_factors(client)).await?;
     let text =
         toml::to_string(&current).map_err(|error| Failure::new(Exit::Failed, error.to_string()));
     let text = text?;
@@ -148,27 +149,81 @@ pub(crate) async fn apply(
         ));
         output.confirm(args.sure.yes || args.dry_run, "Restrict your own access?").await?;
     }
+    let mut is_lossy = false;
+    let mut impacts: Vec<Option<Impact>> = Vec::new();
     for difference in &differences {
-        if let ApplyStep::Configure(topic, changes) = &difference.step
-            && at_risk::warn_about_settings(client, topic, &without_resets(changes), output).await
-        {
-            let question = format!("Change the settings of {topic}?");
-            output.confirm(args.sure.yes || args.dry_run, &question).await?;
+        let is_denied = |failure: &Failure| failure.error_code.is_some_and(|it| it / 100 == 403);
+        let impact = match preview(&difference.step, client).await {
+            // Someone who may not change the cluster can still review a file.
+            Err(failure) if args.dry_run && is_denied(&failure) => {
+                let (change, reason) = (&difference.change, failure.message);
+                output.warn(format!("{change}: not checked by the cluster: {reason}"));
+                None
+            }
+            result => result?,
+        };
+        // The steps of one topic's settings have the same changes.
+        if let Some(impact) = impact.as_ref().filter(|_| impacts.last() != Some(&impact)) {
+            is_lossy |= guard::warn(impact, output);
         }
-        if let ApplyStep::Queue(step) = &difference.step
-            && queues::warn_about_removed_topics(step, &current, client, output).await?
-        {
-            let question = format!("Change the topics of queue {}?", step.name);
-            output.confirm(args.sure.yes || args.dry_run, &question).await?;
-        }
+        impacts.push(impact);
     }
-    let is_resolved = apply_differences(&differences, client, args.dry_run, output).await?;
+    output.confirm(args.sure.yes || args.dry_run || !is_lossy, "Apply the file?").await?;
+    let is_resolved =
+        apply_differences(&differences, &impacts, client, (args.dry_run, args.sure.yes), output)
+            .await?;
     if differences.is_empty() {
         output.note("the cluster already matches the file");
     } else if args.dry_run {
         output.note("nothing was changed; omit --dry-run to apply these changes");
     }
     Ok(if is_resolved { Exit::Done } else { Exit::Conflict })
+}
+
+/// Returns what a step would destroy, if it is a guarded change.
+async fn preview(step: &ApplyStep, client: &Client) -> Result<Option<Impact>, Failure> {
+    let step = match step {
+        ApplyStep::Configure(topic, changes) => {
+            ApplyStep::Configure(topic.clone(), without_resets(changes))
+        }
+        ApplyStep::AddPartitions(..) | ApplyStep::Setting(..) => step.clone(),
+        ApplyStep::Queue(step) if !step.is_new => {
+            ApplyStep::Queue(queues::removals(step, client).await?)
+        }
+        ApplyStep::Commit(group, offsets) => {
+            return preview_commit(group, offsets, client).await.map(Some);
+        }
+        ApplyStep::Queue(_)
+        | ApplyStep::Create(..)
+        | ApplyStep::SetReplicationFactor(..)
+        | ApplyStep::User(..)
+        | ApplyStep::Acls { .. }
+        | ApplyStep::Quota(_)
+        | ApplyStep::Manual => return Ok(None),
+    };
+    Ok(Some(client.preview(|client| async move { apply_step(&step, &client).await }).await?))
+}
+
+/// Returns the records that a group would skip. A topic or a partition that the file adds has none.
+async fn preview_commit(
+    group: &str,
+    offsets: &[Commit],
+    client: &Client,
+) -> Result<Impact, Failure> {
+    let topics = client.topics().await?;
+    let counts: BTreeMap<_, _> =
+        topics.iter().map(|it| (it.name.as_str(), it.partitions)).collect();
+    let exists = |commit: &&Commit| {
+        counts.get(commit.at.topic.as_str()).is_some_and(|count| commit.at.partition.0 < *count)
+    };
+    let row = |commit: &Commit| ResetRow {
+        topic: commit.at.topic.to_string(),
+        partition: commit.at.partition.0,
+        from: None,
+        to: commit.offset,
+    };
+    let rows: Vec<ResetRow> = offsets.iter().filter(exists).map(row).collect();
+    Ok(client.preview(|client| async move { client.apply_reset(group, &rows).await }).await?)
 }
 
 /// Replaces the resets of a step with their results. Until the file's defaults are applied, the
@@ -214,27 +269,52 @@ fn replica_reduction_prompt(differences: &[Difference], current: &Declaration) -
 /// resolved manually.
 async fn apply_differences(
     differences: &[Difference],
+    impacts: &[Option<Impact>],
     client: &Client,
-    dry_run: bool,
+    (dry_run, is_sure): (bool, bool),
     output: &mut Output,
 ) -> Result<bool, Failure> {
     let mut is_resolved = true;
-    for difference in differences {
+    for (difference, impact) in differences.iter().zip(impacts) {
         if matches!(difference.step, ApplyStep::Manual) {
             is_resolved = false;
         } else if !dry_run {
-            apply_step(&difference.step, client).await?;
+            let step = &difference.step;
+            let mut client = client.clone();
+            if let Some(shown) = impact.as_ref().filter(|_| !matches!(step, ApplyStep::Commit(..)))
+            {
+                client =
+                    client.confirming(&review_step(step, shown, &client, is_sure, output).await?);
+            }
+            apply_step(step, &client).await?;
         }
         output.done(difference, |difference| difference.change.clone())?;
         output.flush()?;
-        if let ApplyStep::AddPartitions(topic, _) = &difference.step {
-            super::topic::queues::warn_about_order(topic.as_str(), client, output).await;
-        }
     }
     Ok(is_resolved)
 }
 
-async fn apply_step(step: &ApplyStep, client: &Client) -> Result<(), Failure> {
+/// Previews the whole step, which may depend on the earlier ones. Asks again if it destroys
+/// anything that the first preview has not `shown`.
+async fn review_step(
+    step: &ApplyStep,
+    shown: &Impact,
+    client: &Client,
+    is_sure: bool,
+    output: &mut Output,
+) -> Result<Impact, Failure> {
+    let mut impact =
+        client.preview(|client| async move { apply_step(step, &client).await }).await?;
+    impact.losses.retain(|loss| {
+        let key = (loss.kind, &loss.topic, &loss.reader);
+        shown.losses.iter().all(|it| (it.kind, &it.topic, &it.reader) != key)
+    });
+    let is_lossy = guard::warn(&impact, output);
+    output.confirm(is_sure || !is_lossy, "Apply the rest of the file?").await?;
+    Ok(impact)
+}
+
+async fn apply_step(step: &ApplyStep, client: &Client) -> Result<(), client::Error> {
     match step {
         ApplyStep::Create(topic, new_topic) => drop(client.create(topic, new_topic).await?),
         ApplyStep::AddPartitions(topic, partitions) => drop(client.grow(topic, *partitions).await?),

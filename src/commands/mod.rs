@@ -1,6 +1,5 @@
 //! The subcommands, one module each, and the code that several of them share.
 
-pub(crate) mod at_risk;
 pub(crate) mod backup;
 pub(crate) mod broker;
 pub(crate) mod bundle;
@@ -21,6 +20,7 @@ pub(crate) mod events;
 mod exposure;
 pub(crate) mod generate;
 pub(crate) mod group;
+pub(crate) mod guard;
 pub(crate) mod held_back;
 pub(crate) mod inspect;
 pub(crate) mod kernel;

@@ -10,10 +10,11 @@ use client::{Client, MovePlan};
 use protocol::TopicName;
 use protocol::api::{BrokerStatus, MoveView, PartitionView, PlannedMove, TopicView};
 use std::time::Duration;
-use tokio::time::{Instant, interval, sleep};
+use tokio::time::{Instant, sleep};
 
-/// The polling interval while waiting for moves or leader changes.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The bounds of the polling interval while waiting for moves or leader changes.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
 /// The `--wait` flag.
 #[derive(Debug, Clone, Copy, Args)]
@@ -31,14 +32,6 @@ pub(crate) struct DryRun {
     pub(crate) dry_run: bool,
 }
 
-/// The `--yes` flag.
-#[derive(Debug, Clone, Copy, Args)]
-pub(crate) struct YesFlag {
-    /// Skip the confirmation prompts, which appear only on a terminal
-    #[arg(long, short)]
-    pub(crate) yes: bool,
-}
-
 /// Prompts for confirmation if the plan would leave any partition with fewer replicas, unless `yes`
 /// is set.
 pub(crate) async fn confirm_replica_reduction(
@@ -47,7 +40,7 @@ pub(crate) async fn confirm_replica_reduction(
     client: &Client,
     output: &Output,
 ) -> Result<(), Failure> {
-    if yes || plan.dry_run || !output.can_prompt() {
+    if yes || plan.dry_run {
         return Ok(());
     }
     let moves = client.move_partitions(&MovePlan { dry_run: true, ..plan.clone() }).await?;
@@ -83,6 +76,12 @@ pub(crate) async fn show_plan(
     Ok(())
 }
 
+/// Returns the pause before the next poll. It grows with the wait, so that a short operation is
+/// noticed early and a long one causes few requests.
+fn poll_interval(waited: Duration) -> Duration {
+    (waited / 2).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)
+}
+
 /// Waits for all moves that match `filter` to finish, and shows their progress. There is no
 /// timeout, because copying a large log can take arbitrarily long.
 pub(crate) async fn await_moves(
@@ -92,10 +91,10 @@ pub(crate) async fn await_moves(
 ) -> Result<(), Failure> {
     let bar = output.spinner("moving");
     let wait = Wait::begin("the replicas to move");
-    let mut ticker = interval(POLL_INTERVAL);
+    let started = Instant::now();
     let mut previous: Option<(Instant, u64)> = None;
     loop {
-        let now = ticker.tick().await;
+        let now = Instant::now();
         let mut moves = client.moves().await?;
         moves.retain(|moving| filter(moving));
         if moves.is_empty() {
@@ -123,6 +122,7 @@ pub(crate) async fn await_moves(
             Size(copied),
             Size(total)
         ));
+        sleep(poll_interval(started.elapsed())).await;
     }
 }
 
@@ -177,6 +177,7 @@ pub(crate) async fn await_leader_changes(
     output.flush()?;
     let bar = output.spinner("changing leaders");
     let wait = Wait::begin("the leaders to change");
+    let started = Instant::now();
     loop {
         let remaining = leader_changes(client, topic, expected_leader).await?;
         let Some(PlannedMove { name, to, .. }) = remaining.first() else { break };
@@ -193,7 +194,7 @@ pub(crate) async fn await_leader_changes(
         bar.set_message(format!(
             "{count} to change; {name} is waiting for broker {to} to be active and in sync"
         ));
-        sleep(POLL_INTERVAL).await;
+        sleep(poll_interval(started.elapsed())).await;
     }
     bar.finish_and_clear();
     Ok(())
@@ -219,6 +220,17 @@ pub(crate) fn format_ids(brokers: &[u64]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_wait_polls_often_at_first_and_then_twice_a_second() {
+        let polls_within = |limit: Duration| {
+            std::iter::successors(Some(Duration::ZERO), |at| Some(*at + poll_interval(*at)))
+                .take_while(|at| *at < limit)
+                .count()
+        };
+        assert_eq!(polls_within(Duration::from_millis(100)), 5);
+        assert!(polls_within(Duration::from_mins(1)) <= 130);
+    }
 
     #[test]
     fn reducing_replicas_prompts_for_confirmation_with_the_counts() {

@@ -4,7 +4,7 @@ mod leadership;
 mod plan;
 
 use super::moves::{
-    DryRun, WaitFlag, YesFlag, await_leader_changes, await_moves, brokers_in_leader_rack,
+    DryRun, WaitFlag, await_leader_changes, await_moves, brokers_in_leader_rack,
     confirm_replica_reduction, format_ids, format_planned_moves, show_plan,
 };
 use crate::cli::exit::Exit;
@@ -12,6 +12,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::Size;
 use crate::cli::table::Table;
+use crate::commands::guard::YesFlag;
 use clap::{Args, Subcommand};
 use client::{Client, MovePlan, MoveTo};
 use copy::text::first_names;

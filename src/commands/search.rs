@@ -98,7 +98,7 @@ pub(crate) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let client = &client.with_isolation(args.isolation);
-    let mut printer = RecordPrinter::new(&args.print, client, output)?;
+    let printer = RecordPrinter::new(&args.print, client, output)?;
     client.discover().await?;
     let (ranges, held): (Vec<_>, Vec<_>) = offset_ranges(&args, client).await?.into_iter().unzip();
     let mut held: Vec<HeldPartition> = held.into_iter().flatten().collect();
@@ -117,7 +117,7 @@ pub(crate) async fn run(
     {
         match event {
             SearchEvent::Match(record) => {
-                printer.print(&record, output).await?;
+                printer.print_match(&record, &search, output)?;
                 matches += 1;
             }
             SearchEvent::Progress { remaining } => {

@@ -17,7 +17,7 @@ use clap::parser::ValueSource;
 use pod::{Pod, PodArgs};
 use server::{Cause, Failure, Server};
 use server_core::config::{Config, KafkaListener, LIVE, LiveConfig, LogFormat, SettingsFile};
-use server_core::memory::MemoryBudgets;
+use server_core::memory::{MemoryBudgets, MemoryLimit};
 use server_core::tier::ObjectStore;
 use std::convert::Infallible;
 use std::io::{self, Write};
@@ -79,7 +79,8 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
     if args.resume_without_parent {
         resume_without_parent();
     }
-    let mut config = match configure(args.config, args.file.as_deref()) {
+    let is_pod = args.pod.is_given();
+    let mut config = match configure(args.config, args.file.as_deref(), is_pod) {
         Ok(config) => config,
         Err(reason) => return report_fatal(&reason, Exit::Usage),
     };
@@ -176,7 +177,7 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
             }
         }
         never = systemd::ping_watchdog() => match never {},
-        never = follow_settings(&server, filter, level, hangups, args.file.as_deref()) => match never {},
+        never = follow_settings(&server, filter, level, hangups, args.file.as_deref(), is_pod) => match never {},
     };
     systemd::notify_stopping();
     if let Some(Failure { why: reason, cause: Cause::Disk(fault) }) = &failure {
@@ -319,8 +320,8 @@ fn limit_core_dumps(config: &Config) {
 
 /// Returns the validated settings. If there is a config file, parses the command line again with
 /// the file's values as defaults.
-fn configure(config: Config, file: Option<&Path>) -> Result<Config, String> {
-    let config = match file {
+fn configure(config: Config, file: Option<&Path>, is_pod: bool) -> Result<Config, String> {
+    let mut config = match file {
         Some(path) => {
             let text = protocol::text::read(path)
                 .map_err(|error| format!("config {}: {error}", path.display()))?;
@@ -338,6 +339,9 @@ fn configure(config: Config, file: Option<&Path>) -> Result<Config, String> {
         }
         None => config,
     };
+    if is_pod {
+        pod::fit_memory_limit(&mut config, MemoryLimit::of_system());
+    }
     config.check().map_err(|error| error.0)?;
     MemoryBudgets::of(&config).map_err(|error| error.0)?;
     Ok(config)
@@ -375,6 +379,7 @@ async fn follow_settings(
     mut level: String,
     mut hangups: Signal,
     file: Option<&Path>,
+    is_pod: bool,
 ) -> Infallible {
     let live = server.live();
     let mut changes = live.subscribe();
@@ -390,19 +395,19 @@ async fn follow_settings(
             _ = changes.changed() => {}
             _ = hangups.recv() => {
                 server.reload_certificates();
-                reload_config(live, file);
+                reload_config(live, file, is_pod);
             }
         }
     }
 }
 
 /// Reloads the config file.
-fn reload_config(live: &LiveConfig, file: Option<&Path>) {
+fn reload_config(live: &LiveConfig, file: Option<&Path>, is_pod: bool) {
     let Some(path) = file else {
         tracing::info!("SIGHUP: there is no config file to reload (--config)");
         return;
     };
-    match configure(Config::default(), Some(path)) {
+    match configure(Config::default(), Some(path), is_pod) {
         Ok(config) => {
             live.reload(&config);
             let file = path.display();

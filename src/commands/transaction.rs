@@ -5,6 +5,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
 use crate::cli::table::Table;
 use crate::cli::{clock, duration};
+use crate::commands::guard::YesFlag;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use client::{Client, Error, TransactionQuery};
@@ -65,9 +66,8 @@ pub(crate) struct IdArgs {
 pub(crate) struct AbortArgs {
     #[command(flatten)]
     target: IdArgs,
-    /// Skip the confirmation prompt, which appears only on a terminal
-    #[arg(long, short)]
-    yes: bool,
+    #[command(flatten)]
+    sure: YesFlag,
 }
 
 /// Runs an `ottla transaction` subcommand.
@@ -82,11 +82,20 @@ pub(crate) async fn run(
             let view = client.describe_transaction(&id).await.map_err(to_failure)?;
             output.result(&view, format_view)?;
         }
-        TransactionCommand::Abort(AbortArgs { target: IdArgs { id }, yes }) => {
+        TransactionCommand::Abort(AbortArgs { target: IdArgs { id }, sure }) => {
             let name = escape_line(&id);
-            let question = format!("Abort the open transaction of {name} and discard its records?");
-            output.confirm(yes, &question).await?;
-            let view = client.abort_transaction(&id).await.map_err(to_failure)?;
+            let open = client.describe_transaction(&id).await.map_err(to_failure)?.summary;
+            let Some(started_at_ms) = open.started_at_ms else {
+                let message =
+                    format!("{name} has no open transaction: its state is {}", open.state);
+                return Err(Failure::new(Exit::Conflict, message).hint(OPEN_TRANSACTIONS_HINT));
+            };
+            let question = format!(
+                "Abort the transaction that {name} began at {}, and discard its records?",
+                clock::format_timestamp(started_at_ms)
+            );
+            output.confirm(sure.yes, &question).await?;
+            let view = client.abort_transaction_of(&id, started_at_ms).await.map_err(to_failure)?;
             output.done(&view, |_| format!("aborted the transaction of {name}"))?;
         }
     }
@@ -124,13 +133,15 @@ async fn list(args: ListArgs, client: &Client, output: &mut Output) -> Result<()
     Ok(())
 }
 
+const OPEN_TRANSACTIONS_HINT: &str =
+    "`ottla transaction list --state open` shows the open transactions";
+
 fn to_failure(error: Error) -> Failure {
     let is_kind = |kind: ErrorKind| error.code() == Some(kind.row().code);
     if is_kind(ErrorKind::UnknownTransaction) {
         Failure::from(error).hint("`ottla transaction list` shows the transactional ids")
     } else if is_kind(ErrorKind::InvalidTransactionState) {
-        Failure::from(error)
-            .hint("`ottla transaction list --state open` shows the open transactions")
+        Failure::from(error).hint(OPEN_TRANSACTIONS_HINT)
     } else {
         error.into()
     }

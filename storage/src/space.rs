@@ -8,6 +8,8 @@
 //! | less than half of `least` | `Full` | records replicated from leaders on other nodes are rejected too |
 //! | almost none, or `ENOSPC` | `Full` | the reserve is released to the file system |
 //!
+//! Free inodes have thresholds of their own, and the worse of the two states applies.
+//!
 //! The reserve is a preallocated file without content. When other files have filled the disk,
 //! releasing it provides the space for trims, deletes and the next start. It is allocated again
 //! once there is enough free space.
@@ -43,10 +45,18 @@ const FULL_THRESHOLD_MAX: u64 = 1 << 30;
 /// `LOW_THRESHOLD_MAX`.
 const LOW_DIVISOR: u64 = 20;
 const LOW_THRESHOLD_MAX: u64 = 10 << 30;
+/// The thresholds for inodes are the same fractions as those for bytes, within these bounds.
+const FULL_INODES_MIN: u64 = 32;
+const FULL_INODES_MAX: u64 = 10_000;
+const LOW_INODES_MAX: u64 = 100_000;
+/// The last inodes, which are kept for operations that free space and for the next start.
+const KEPT_INODES: u64 = FULL_INODES_MIN / 2;
 /// The number of written bytes after which the file system is queried again.
 const REFRESH_AFTER_BYTES: u64 = 1 << 20;
 /// The name of the reserve file in the data directory.
 const RESERVE_FILE: &str = "reserve";
+/// The name of a file that exists only while the count of inodes is being tested.
+const INODE_TEST_FILE: &str = "inode-test";
 
 /// A node's free disk space thresholds, in bytes. `None` selects a default that depends on the size
 /// of the disk.
@@ -88,8 +98,18 @@ pub struct DiskSpace {
     pub reserve: u64,
     /// The number of free bytes below which the node accepts no records.
     pub least: u64,
-    /// The free space level.
+    /// The free space level, by bytes and by inodes.
     pub state: DiskState,
+    /// The number of free inodes, unless the file system does not limit them.
+    pub free_inodes: Option<u64>,
+    /// The level of the free inodes alone.
+    pub inode_state: DiskState,
+}
+
+impl DiskSpace {
+    fn has_only_kept_inodes(self) -> bool {
+        self.free_inodes.is_some_and(|free| free < KEPT_INODES)
+    }
 }
 
 /// The effective thresholds.
@@ -113,9 +133,15 @@ impl Limits {
         Self { low, least, reserve }
     }
 
-    /// Returns the state for `free` bytes of free space, given the previous state `previous`. To
-    /// avoid flapping, the state improves only when the free space exceeds the threshold by a
-    /// quarter.
+    /// Returns the thresholds for a file system with `total` inodes.
+    fn of_inodes(total: u64) -> Self {
+        let least = (total / FULL_DIVISOR).clamp(FULL_INODES_MIN, FULL_INODES_MAX);
+        let low = (total / LOW_DIVISOR).clamp(2 * least, LOW_INODES_MAX);
+        Self { low, least, reserve: 0 }
+    }
+
+    /// Returns the state for `free` bytes or inodes, given the previous state `previous`. To avoid
+    /// flapping, the state improves only when the free space exceeds the threshold by a quarter.
     fn state(self, previous: DiskState, free: u64) -> DiskState {
         let with_margin = |limit: u64, is_below: bool| {
             if is_below { limit.saturating_add(limit / 4) } else { limit }
@@ -135,6 +161,8 @@ pub(crate) struct DiskSpaceMonitor {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     limits: Limits,
+    /// Whether the file system's count of free inodes means anything.
+    counts_inodes: bool,
     estimate: Mutex<DiskSpaceEstimate>,
     /// Held until the space of a released reserve is free.
     releasing: Mutex<()>,
@@ -146,6 +174,29 @@ struct DiskSpaceEstimate {
     space: DiskSpace,
     /// The number of bytes written since the file system was last queried.
     written: u64,
+    /// The level of the free bytes alone.
+    byte_state: DiskState,
+}
+
+impl DiskSpaceEstimate {
+    fn set_free(&mut self, free: u64, limits: Limits) {
+        self.byte_state = limits.state(self.byte_state, free);
+        self.space.free = free;
+        self.space.state = self.byte_state.max(self.space.inode_state);
+    }
+}
+
+/// Returns false for a file system that reports no free inodes whatever it holds, as a network or
+/// FUSE file system may. Its disk would be full forever.
+fn counts_inodes(disk: &dyn Disk, dir: &Path, size: FileSystemSize) -> bool {
+    let has_none = |size: FileSystemSize| size.inodes.is_some_and(|inodes| inodes.free == 0);
+    if !has_none(size) {
+        return true;
+    }
+    let path = dir.join(INODE_TEST_FILE);
+    // If this fails, so does the removal, unless a crash has left the file behind.
+    drop(disk.create(&path));
+    disk.remove(&path).is_err() || !disk.room(dir).is_ok_and(has_none)
 }
 
 impl DiskSpaceMonitor {
@@ -153,8 +204,10 @@ impl DiskSpaceMonitor {
     /// reserve, because the rest of the startup needs some space.
     pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, options: SpaceOptions) -> io::Result<Self> {
         disk.create_dir(dir)?;
-        let limits = Limits::resolve(options, disk.room(dir)?.total);
+        let size = disk.room(dir)?;
+        let limits = Limits::resolve(options, size.total);
         let monitor = Self {
+            counts_inodes: counts_inodes(&*disk, dir, size),
             disk,
             dir: dir.to_path_buf(),
             limits,
@@ -166,7 +219,9 @@ impl DiskSpaceMonitor {
             monitor.lock().space.reserve = file.allocated()?;
         }
         let measured = monitor.measure()?;
-        if measured.reserve > 0 && measured.free < limits.reserve {
+        if measured.reserve > 0
+            && (measured.free < limits.reserve || measured.has_only_kept_inodes())
+        {
             monitor.release_reserve();
         }
         Ok(monitor)
@@ -184,7 +239,8 @@ impl DiskSpaceMonitor {
     /// Returns whether records from leaders on other nodes are accepted. Below this threshold, the
     /// remaining space is kept for operations that free space.
     pub(crate) fn accepts_records(&self) -> bool {
-        self.current().free >= self.limits.least / 2
+        let space = self.current();
+        space.free >= self.limits.least / 2 && !space.has_only_kept_inodes()
     }
 
     /// Accounts for written bytes, and queries the file system again once enough have accumulated.
@@ -193,8 +249,7 @@ impl DiskSpaceMonitor {
             let mut estimate = self.lock();
             estimate.written = estimate.written.saturating_add(bytes);
             let free = estimate.space.free.saturating_sub(bytes);
-            estimate.space.free = free;
-            estimate.space.state = self.limits.state(estimate.space.state, free);
+            estimate.set_free(free, self.limits);
             estimate.written >= REFRESH_AFTER_BYTES
         };
         if is_due && let Err(error) = self.measure() {
@@ -207,6 +262,7 @@ impl DiskSpaceMonitor {
     pub(crate) fn refresh(&self) -> io::Result<DiskSpace> {
         let measured = self.measure()?;
         if measured.reserve == 0
+            && measured.inode_state != DiskState::Full
             && measured.free >= self.limits.least.saturating_add(self.limits.reserve)
         {
             self.allocate_reserve();
@@ -214,8 +270,8 @@ impl DiskSpaceMonitor {
         }
         // The state store cannot retry a failed write, so release the reserve before it runs out of
         // space.
-        if measured.reserve > 0 && measured.free < self.limits.reserve / 4 && self.release_reserve()
-        {
+        let is_needed = measured.free < self.limits.reserve / 4 || measured.has_only_kept_inodes();
+        if measured.reserve > 0 && is_needed && self.release_reserve() {
             return self.measure();
         }
         Ok(measured)
@@ -273,12 +329,18 @@ impl DiskSpaceMonitor {
     }
 
     fn measure(&self) -> io::Result<DiskSpace> {
-        let FileSystemSize { total, free } = self.disk.room(&self.dir)?;
+        let FileSystemSize { total, free, inodes } = self.disk.room(&self.dir)?;
+        let inodes = inodes.filter(|_| self.counts_inodes);
         let mut estimate = self.lock();
         estimate.written = 0;
-        let state = self.limits.state(estimate.space.state, free);
+        let previous = estimate.space;
+        let inode_state = inodes.map_or(DiskState::Ample, |inodes| {
+            Limits::of_inodes(inodes.total).state(previous.inode_state, inodes.free)
+        });
+        let free_inodes = inodes.map(|inodes| inodes.free);
         estimate.space =
-            DiskSpace { total, free, least: self.limits.least, state, ..estimate.space };
+            DiskSpace { total, least: self.limits.least, free_inodes, inode_state, ..previous };
+        estimate.set_free(free, self.limits);
         Ok(estimate.space)
     }
 
@@ -294,7 +356,7 @@ impl DiskSpaceMonitor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::FaultyDisk;
+    use crate::disk::{FaultyDisk, Inodes};
 
     const MIB: u64 = 1 << 20;
 
@@ -369,6 +431,35 @@ mod tests {
         );
         disk.limit_space(Some(28 * MIB));
         assert_eq!(monitor.refresh().unwrap().reserve, 8 * MIB);
+    }
+
+    #[test]
+    fn a_lack_of_inodes_has_the_effects_of_a_lack_of_bytes() {
+        let disk = FaultyDisk::new(1);
+        let monitor = open_monitor(&disk);
+        for (free, state, accepts_records, has_reserve) in [
+            (500, DiskState::Ample, true, true),
+            (499, DiskState::Low, true, true),
+            (199, DiskState::Full, true, true),
+            (15, DiskState::Full, false, false),
+            (249, DiskState::Full, true, false),
+            (250, DiskState::Low, true, true),
+            (625, DiskState::Ample, true, true),
+        ] {
+            disk.set_inodes(Inodes { total: 10_000, free });
+            let reserve = monitor.refresh().unwrap().reserve;
+            monitor.record_write(1);
+            let found = (monitor.current().state, monitor.accepts_records(), reserve > 0);
+            assert_eq!(found, (state, accepts_records, has_reserve), "{free} free");
+        }
+    }
+
+    #[test]
+    fn a_count_of_inodes_that_is_always_zero_is_ignored() {
+        let disk = FaultyDisk::new(1);
+        disk.set_inodes(Inodes { total: 10_000, free: 0 });
+        let space = open_monitor(&disk).refresh().unwrap();
+        assert_eq!((space.state, space.free_inodes), (DiskState::Ample, None));
     }
 
     #[test]

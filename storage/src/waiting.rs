@@ -1,8 +1,8 @@
 //! Keeps the threads of an async runtime from waiting for the disk.
 //!
-//! Every call to the real disk or the state store, and every wait for a commit task, passes
-//! through [`wait_for_disk`]. A runtime gives its threads a hook that first moves their other tasks
-//! elsewhere, so an overlooked call delays only the task that made it.
+//! Every blocking call to the real disk or the state store, and every wait for a commit task,
+//! passes through [`wait_for_disk`]. A runtime gives its threads a hook that first moves their
+//! other tasks elsewhere, so an overlooked call delays only the task that made it.
 //!
 //! The hook cannot help a task that waits for a lock. No lock that a runtime thread takes outside
 //! [`wait_for_disk`] may therefore be held across it.

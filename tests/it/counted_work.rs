@@ -4,6 +4,7 @@
 use crate::harness::cli::ottla;
 use crate::harness::embedded::{Cluster, stable_leaders};
 use crate::kafka::inbox::KeyedProducer;
+use protocol::json_field::Pointer;
 use serde_json::{Value, json};
 use server_core::process;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
@@ -12,7 +13,7 @@ use std::fmt::Write as _;
 use std::process::{Command, Stdio};
 
 const BUDGET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/counted_work.toml");
-/// Set in the process that runs only the test which counts in its own process.
+/// Set in the process that runs only a test which counts in its own process.
 const IS_ALONE: &str = "COUNTED_WORK_ALONE";
 
 #[global_allocator]
@@ -36,18 +37,7 @@ fn work_per_request_stays_within_its_budget() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn work_per_batch_stays_within_its_budget() {
-    if std::env::var_os(IS_ALONE).is_none() {
-        let output = Command::new(std::env::current_exe().unwrap())
-            .args([
-                "--exact",
-                "counted_work::work_per_batch_stays_within_its_budget",
-                "--nocapture",
-            ])
-            .env(IS_ALONE, "1")
-            .output()
-            .unwrap();
-        eprint!("{}", String::from_utf8_lossy(&output.stderr));
-        assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"));
+    if !is_alone("work_per_batch_stays_within_its_budget") {
         return;
     }
     let cluster = Cluster::start_with(3, stable_leaders).await;
@@ -74,6 +64,37 @@ async fn work_per_batch_stays_within_its_budget() {
     }
     check("batch", &cases);
     cluster.stop().await;
+}
+
+#[test]
+fn finding_a_json_field_builds_no_tree() {
+    if !is_alone("finding_a_json_field_builds_no_tree") {
+        return;
+    }
+    let order = br#"{"id":"a1","lines":[{"tea":"assam"}],"customer":{"name":"Ada","id":17}}"#;
+    let pointer = Pointer::parse("/customer/id").unwrap();
+    let before = ALLOCATOR.stats().allocations;
+    for _ in 0..1000 {
+        assert_eq!(pointer.find(order), Some(b"17".as_slice()));
+    }
+    // The parser allocates one stack for the nested values that it skips.
+    let allocations = ALLOCATOR.stats().allocations - before;
+    assert!(allocations < 1100, "{allocations} allocations");
+}
+
+/// Returns whether `test` has this process to itself. If not, runs it in a process of its own.
+fn is_alone(test: &str) -> bool {
+    if std::env::var_os(IS_ALONE).is_some() {
+        return true;
+    }
+    let output = Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", &format!("counted_work::{test}"), "--nocapture"])
+        .env(IS_ALONE, "1")
+        .output()
+        .unwrap();
+    eprint!("{}", String::from_utf8_lossy(&output.stderr));
+    assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"));
+    false
 }
 
 /// Returns the counts of this process, which has all three nodes and their client.

@@ -29,6 +29,7 @@ mod corruption;
 mod counted_work;
 mod docs;
 mod groups;
+mod guard;
 mod harness;
 mod http;
 mod kafka;

@@ -125,19 +125,23 @@ impl Queue {
     /// do all other absent settings if `overrides` is not empty. Also returns whether the queue is
     /// new.
     pub async fn declare(&self, spec: &QueueSpec) -> Result<(bool, QueueView), Error> {
-        let response = self.client.call(&self.change(Method::PUT, &SpecRequest::of(spec))).await?;
+        let response =
+            self.client.call_guarded(self.change(Method::PUT, &SpecRequest::of(spec))).await?;
         Ok((response.is_created(), response.json()?))
     }
 
     /// Changes the parts of an existing queue that `changes` specifies.
     pub async fn alter(&self, changes: &QueueSpec) -> Result<QueueView, Error> {
-        self.client.call(&self.change(Method::PATCH, &SpecRequest::of(changes))).await?.json()
+        self.client
+            .call_guarded(self.change(Method::PATCH, &SpecRequest::of(changes)))
+            .await?
+            .json()
     }
 
     /// Creates the queue, or fails with status 409 if a different queue of that name exists.
     pub async fn create(&self, spec: &QueueSpec) -> Result<QueueView, Error> {
         let request = SpecRequest { create_only: true, ..SpecRequest::of(spec) };
-        self.client.call(&self.change(Method::PUT, &request)).await?.json()
+        self.client.call_guarded(self.change(Method::PUT, &request)).await?.json()
     }
 
     /// Adds and removes topics, and applies `changes` in the same step. Unlike
@@ -151,7 +155,7 @@ impl Queue {
     ) -> Result<QueueView, Error> {
         let request =
             SpecRequest { add_topics: add, remove_topics: remove, ..SpecRequest::of(changes) };
-        self.client.call(&self.change(Method::PATCH, &request)).await?.json()
+        self.client.call_guarded(self.change(Method::PATCH, &request)).await?.json()
     }
 
     /// Returns up to `max` dead records, at most 1,000. `from` is the `next` of the previous page.
@@ -180,14 +184,14 @@ impl Queue {
     /// records.
     pub async fn reset(&self, to: QueueStart) -> Result<QueueView, Error> {
         let call = self.request(Method::POST, "/reset").json(&json!({ "to": to }));
-        self.client.call(&call).await?.json()
+        self.client.call_guarded(call).await?.json()
     }
 
     /// Restarts the queue in some partitions, where it forgets its locks, delivery counts and dead
     /// records.
     pub async fn reset_offsets(&self, offsets: &[QueueOffset]) -> Result<QueueView, Error> {
         let call = self.request(Method::POST, "/reset").json(&json!({ "offsets": offsets }));
-        self.client.call(&call).await?.json()
+        self.client.call_guarded(call).await?.json()
     }
 
     /// Queues dead records for a new series of deliveries, and returns their number.
@@ -210,6 +214,6 @@ impl Queue {
 
     /// Deletes the queue and its progress. Its topics keep their records.
     pub async fn delete(&self) -> Result<(), Error> {
-        self.client.call(&self.request(Method::DELETE, "")).await.map(drop)
+        self.client.call_guarded(self.request(Method::DELETE, "")).await.map(drop)
     }
 }

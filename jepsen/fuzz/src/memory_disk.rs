@@ -88,7 +88,7 @@ impl Disk for MemoryDisk {
     }
 
     fn room(&self, _dir: &Path) -> io::Result<FileSystemSize> {
-        Ok(FileSystemSize { total: 1 << 40, free: 1 << 40 })
+        Ok(FileSystemSize { total: 1 << 40, free: 1 << 40, inodes: None })
     }
 }
 

@@ -31,14 +31,14 @@ impl Client {
 
     /// Deletes a topic.
     pub async fn delete_topic(&self, node: u8, name: &str) -> Result<AdminOutcome, Failure> {
-        let path = self.with_timeout(&format!("topics/{name}"));
+        let path = self.accepting_loss(&format!("topics/{name}"));
         let request = self.request_to(Method::DELETE, node, &path);
         send_admin(request, StatusCode::NO_CONTENT, &[StatusCode::NOT_FOUND]).await
     }
 
     /// Increases a topic's partition count to `count`.
     pub async fn add_partitions(&self, node: u8, name: &str, count: u32) -> Result<(), Failure> {
-        let path = self.with_timeout(&format!("topics/{name}"));
+        let path = self.accepting_loss(&format!("topics/{name}"));
         let request =
             self.request_to(Method::PATCH, node, &path).json(&json!({"partitions": count}));
         send_admin(request, StatusCode::OK, &[]).await.map(drop)
@@ -56,7 +56,7 @@ impl Client {
         topic: &str,
         change: &Value,
     ) -> Result<(), Failure> {
-        let path = self.with_timeout(&format!("topics/{topic}/config"));
+        let path = self.accepting_loss(&format!("topics/{topic}/config"));
         send_admin(self.request_to(Method::PATCH, node, &path).json(change), StatusCode::OK, &[])
             .await
             .map(drop)
@@ -64,11 +64,16 @@ impl Client {
 
     /// Deletes a partition's records below `offset`.
     pub async fn trim(&self, node: u8, key: Key, offset: u64) -> Result<(), Failure> {
-        let suffix = self.with_timeout("/trim");
+        let suffix = self.accepting_loss("/trim");
         let request = self
             .partition_request(Method::POST, node, key, &suffix)
             .json(&json!({"offset": offset}));
         send_admin(request, StatusCode::OK, &[]).await.map(drop)
+    }
+
+    /// Returns the target of a change that may destroy unfinished work, as the workloads intend.
+    fn accepting_loss(&self, path: &str) -> String {
+        format!("{}&accept_loss=true", self.with_timeout(path))
     }
 }
 

@@ -287,7 +287,7 @@ impl Admin {
 
     /// Increases a topic's partition count through the first node that accepts the request.
     pub async fn add_partitions(&self, topic: &str, partitions: u32) -> Result<(), String> {
-        let path = format!("/v1/topics/{topic}");
+        let path = format!("/v1/topics/{topic}?accept_loss=true");
         self.try_each_node(async |id| {
             let request = self.request(Method::PATCH, id, &path);
             let response = request.json(&json!({"partitions": partitions})).send().await;
@@ -402,7 +402,7 @@ impl Admin {
     /// Deletes a topic through the first node that accepts the request. Succeeds if the topic does
     /// not exist.
     pub async fn delete_topic(&self, topic: &str) -> Result<(), String> {
-        let path = format!("/v1/topics/{topic}");
+        let path = format!("/v1/topics/{topic}?accept_loss=true");
         let success =
             [StatusCode::OK, StatusCode::NO_CONTENT, StatusCode::ACCEPTED, StatusCode::NOT_FOUND];
         self.try_each_node(async |id| {

@@ -563,7 +563,7 @@ mod tests {
 
     /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`,
     /// they are detected by the simulation, a test of `raft`, and integration tests.
-    const DETECTED_ELSEWHERE: [Bug; 53] = [
+    const DETECTED_ELSEWHERE: [Bug; 54] = [
         Bug::AbortEndsAtStandIn,
         Bug::HeadersUnverified,
         Bug::CompactionUndone,
@@ -610,6 +610,7 @@ mod tests {
         Bug::CopyTakesAborted,
         Bug::CutSplitsTransaction,
         Bug::OffsetsAheadOfOutput,
+        Bug::CommitIgnoresBarrier,
         Bug::RecordsBeforeSchemas,
         Bug::LostSchemaIdReused,
         Bug::ResetNotRecorded,

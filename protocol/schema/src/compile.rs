@@ -104,6 +104,15 @@ impl Schema {
         self.write(id, None, json, Dialect::Standard).map_err(|error| self.cannot("encode", &error))
     }
 
+    /// Compiles the patterns that encoding needs, and returns the sum of their size limits, which
+    /// is at most [`PATTERN_MEMORY_MAX`](crate::limits::PATTERN_MEMORY_MAX). This call blocks.
+    pub fn compile_patterns(&self) -> usize {
+        match &self.0 {
+            Compiled::Json(schema) => schema.pattern_bytes(),
+            Compiled::Avro(_) | Compiled::Protobuf(_) => 0,
+        }
+    }
+
     /// Returns the full name of the Protobuf message that a record holds. Returns `None` for the
     /// other formats, and if the record names no message of the schema.
     pub fn message_name(&self, frame: &Frame<'_>) -> Option<String> {
@@ -141,9 +150,12 @@ impl Schema {
         }?;
         let record = [[0].as_slice(), &id.to_be_bytes(), &payload].concat();
         let invalid_id = || Error::new(format_args!("the schema id {id} is not positive"));
+        let frame = Frame::parse(&record, None).ok_or_else(invalid_id)?;
         // Defaults make a record grow, and one that exceeds the decoder's limits could be stored
-        // but never shown.
-        self.read(&Frame::parse(&record, None).ok_or_else(invalid_id)?, dialect)?;
+        // but never shown. JSON only shrinks, and its input has met the same limits.
+        if self.format() != Format::Json {
+            self.read(&frame, dialect)?;
+        }
         Ok(record)
     }
 

@@ -150,6 +150,10 @@ pub struct Inventory {
     pub hidden_queues: Option<u64>,
     /// The topics, by name.
     pub topics: Vec<InventoryTopic>,
+    /// The names of those topics whose replication factor is 1 only because the cluster was too
+    /// small.
+    #[serde(default)]
+    pub unchosen_factors: Vec<String>,
 }
 
 /// The shape of a topic that a claim creates.

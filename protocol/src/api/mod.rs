@@ -9,6 +9,8 @@ mod diagnosis;
 mod failures;
 mod group;
 mod health;
+mod impact;
+mod moment;
 mod moves;
 mod queue;
 mod recovery;
@@ -41,6 +43,8 @@ pub use group::{
     CommittedOffset, GroupSummary, GroupView, LagView, MemberView, PlaceView, ResetRow,
 };
 pub use health::{HealthProblem, HealthProblemKind, HealthReport, HealthView, RaftGroupName};
+pub use impact::{Impact, Loss, LossKind};
+pub use moment::{DIVERGED_GROUPS_MAX, MirrorRound, Moment, MomentEnds, MomentTopic, RoundState};
 pub use moves::{MoveView, PlannedMove};
 pub use queue::{
     DeadRecord, DeadRecords, ProgressStatus, QUEUE_RECORDS_MAX, QueueConfig, QueueCounts,

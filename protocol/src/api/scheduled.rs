@@ -1,6 +1,5 @@
 //! The scheduled jobs of a queue.
 
-use crate::guard::Verdict;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;
@@ -88,7 +87,7 @@ pub struct JobsAtRisk {
     /// Their number. A record counts once for each queue in which it waits.
     pub jobs: u64,
     /// False if there may be more: a partition did not respond, could not read its backlog in time
-    /// or has an open transaction, or the change turns on compaction.
+    /// or has an open transaction.
     pub is_complete: bool,
 }
 
@@ -102,24 +101,6 @@ impl JobsAtRisk {
     #[doc(hidden)]
     pub const fn unknown() -> Self {
         Self { jobs: 0, is_complete: false }
-    }
-
-    /// Judges the counted change, which the reason calls `change`.
-    #[doc(hidden)]
-    pub fn verdict(self, change: &str) -> Verdict {
-        match (self.jobs, self.is_complete) {
-            (0, true) => Verdict::Safe,
-            (0, false) => Verdict::Unknown(format!(
-                "{change} may remove scheduled jobs, which cannot be counted now"
-            )),
-            (jobs, is_complete) => {
-                let bound = if is_complete { "" } else { "at least " };
-                let noun = if jobs == 1 { "job" } else { "jobs" };
-                Verdict::Loses(format!(
-                    "{change} removes {bound}{jobs} scheduled {noun} before delivery"
-                ))
-            }
-        }
     }
 }
 
@@ -135,23 +116,5 @@ impl std::iter::Sum for JobsAtRisk {
             jobs: a.jobs + b.jobs,
             is_complete: a.is_complete && b.is_complete,
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_complete_count_of_no_jobs_is_safe() {
-        for (jobs, is_complete, expected) in [
-            (0, true, Verdict::Safe),
-            (0, false, Verdict::Unknown(())),
-            (1, true, Verdict::Loses(())),
-            (5, false, Verdict::Loses(())),
-        ] {
-            let count = JobsAtRisk { jobs, is_complete };
-            assert_eq!(count.verdict("the trim").map(drop), expected, "{count:?}");
-        }
     }
 }

@@ -441,6 +441,26 @@ impl Group {
         below: Offset,
         bytes_max: usize,
     ) -> io::Result<Vec<RecordBatch>> {
+        self.read_with(from, below, |below| self.inner.log.read(from, below, bytes_max))
+    }
+
+    /// Reads as [`Group::read_blocking`] does, but fails where [`Log::read_cached`] does.
+    pub fn read_cached(
+        &self,
+        from: Offset,
+        below: Offset,
+        bytes_max: usize,
+    ) -> io::Result<Vec<RecordBatch>> {
+        self.read_with(from, below, |below| self.inner.log.read_cached(from, below, bytes_max))
+    }
+
+    /// Calls `read` with the end of the committed part of `from..below`, and parses its batches.
+    fn read_with(
+        &self,
+        from: Offset,
+        below: Offset,
+        read: impl FnOnce(Offset) -> io::Result<Vec<Bytes>>,
+    ) -> io::Result<Vec<RecordBatch>> {
         let watermark = self.watermark();
         let below = below.min(watermark.high_watermark);
         if from < watermark.log_start || from >= below {
@@ -450,7 +470,7 @@ impl Group {
             let message = format!("{}: offset {from} is missing on this replica", self.name());
             return Err(io::Error::other(message));
         }
-        let payloads = self.inner.log.read(from, below, bytes_max)?;
+        let payloads = read(below)?;
         let parse = |payload| RecordBatch::stored(payload).map_err(io::Error::other);
         payloads.into_iter().map(parse).collect()
     }

@@ -5,7 +5,7 @@ use super::cluster::{
     GetDifferences, GetDisk, GetDistrusted, GetInSync, GetObstacles, GetReplicaEnds, GetStatus,
     Probe, Register,
 };
-use super::copies::{CheckClaim, GetMirrors, MirrorSessionHeartbeat};
+use super::copies::{CheckClaim, GetMirrors, GetRounds, MirrorSessionHeartbeat, ReportRound};
 use super::groups::{
     BeginPoll, CheckPollDelivery, Commit, CommitForward, CommitReceived, DeleteGroup,
     DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetOffsetsWithStability,
@@ -26,15 +26,17 @@ use super::repair::diagnose::Diagnose;
 use super::repair::discard::{DiscardEntries, HealAt, SettleLoss};
 use super::repair::recover::InspectReplicas;
 use super::replicas::{
-    AppendBatch, AppendKeyed, AppendLetter, ClaimKey, ConfirmFollower, CopyBatches,
+    AppendBatch, AppendKeyed, AppendLetter, AwaitReadable, ClaimKey, ConfirmFollower, CopyBatches,
     CopyTransactions, CountRecords, DiskTopics, EndCopied, FetchBatches, FindKey, FindOldest,
-    GetHeldBack, GetHistory, GetStableEnds, GetTail, GetTransactionHistory, ReadBatches,
-    ReadForLeader, ReadReplica, ReadWithMarkers, ReportDiskUsage, SkipRecords, TrimLog,
+    GetExpiryEnd, GetHeldBack, GetHistory, GetStableEnds, GetTail, GetTransactionHistory,
+    ReadBatches, ReadForLeader, ReadReplica, ReadUndecided, ReadWithMarkers, ReportDiskUsage,
+    ReportScarceInodes, SkipRecords, TrimLog,
 };
 use super::routing::{Call, GetLeaders, GetPermit, reencode_reply, reencode_request};
 use super::transactions::{
     AbortTransaction, AppendInTransaction, BeginRequest, CommitInTransaction, CommitRequest,
-    DescribeTransaction, EndParticipant, Enlist, GetOrphanDecision, ListTransactions,
+    DescribeTransaction, EndParticipant, Enlist, GetMomentEnds, GetOrphanDecision,
+    ListTransactions, PauseCommits, ResumeCommits,
 };
 use bytes::Bytes;
 use std::io;
@@ -145,6 +147,14 @@ pub const CALLS: &[Row] = &[
     codec::<AppendLetter>(),
     codec::<CountRecords>(),
     codec::<SkipRecords>(),
+    codec::<GetExpiryEnd>(),
+    codec::<AwaitReadable>(),
+    codec::<ReportRound>(),
+    codec::<GetRounds>(),
+    codec::<PauseCommits>(),
+    codec::<ResumeCommits>(),
+    codec::<GetMomentEnds>(),
+    codec::<ReadUndecided>(),
     codec::<GetBlockers>(),
     codec::<ReadWithMarkers>(),
     codec::<CopyTransactions>(),
@@ -165,4 +175,5 @@ pub const CALLS: &[Row] = &[
     codec::<GetDisk>(),
     codec::<GetObstacles>(),
     codec::<DiskTopics>(),
+    codec::<ReportScarceInodes>(),
 ];

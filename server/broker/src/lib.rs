@@ -15,6 +15,7 @@
 //!     ├── groups   ── consumer groups and their coordinators
 //!     ├── transactions ── transactions and their coordinators
 //!     ├── queues   ── work queues, which Kafka clients know as share groups
+//!     ├── guard    ── what a change would destroy, and whether its request accepts that
 //!     ├── schemas  ── the schema registry
 //!     ├── tiering  ── uploads old records to a bucket, and removes unused objects
 //!     ├── repair   ── finds, explains and repairs damaged and differing replicas
@@ -35,6 +36,7 @@ mod copies;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod groups;
+mod guard;
 mod lag;
 mod limits;
 mod maintenance;
@@ -73,6 +75,7 @@ pub use groups::{
     NewOffset, OffsetReset, Poll, Polled, PolledPartition, Receipt, ResetOffsets, ResetTo, SeekTo,
 };
 pub use groups::{FIRST_EPOCH, member_host};
+pub use guard::{Consent, Guard, GuardedChange, NewStarts};
 pub use lag::{ConnectionReads, ReadStarts};
 pub use limits::LimitUse;
 pub use maintenance::{HeldTopic, Holds};
@@ -85,8 +88,8 @@ pub use queues::{
     Queues, RECEIVE_BYTES_MAX, Receive,
 };
 pub use read::{
-    DecodedText, PageMatcher, PartitionReadResult, RecordFilter, SearchConditions, SearchStep,
-    TopicFetch, TopicSearch, long_poll,
+    DecodedText, Holes, PageMatcher, PartitionReadResult, RecordFilter, SearchConditions,
+    SearchStep, TopicFetch, TopicSearch, Wait, long_poll,
 };
 pub use repair::Repairs;
 pub use repair::discard::AcceptedLoss;
@@ -109,8 +112,8 @@ pub use server_core::partition::{
 };
 pub use start::{BrokerLimits, BrokerOptions};
 pub use tiering::{
-    DiscardedOffsets, PartitionTierStatus, StoredPartition, TierBounds, TierStatus, Tiering,
-    UnreadableOffsets,
+    DiscardedOffsets, NodeFingerprint, PartitionTierStatus, StoredPartition, TierBounds,
+    TierStatus, Tiering, UnreadableOffsets,
 };
 pub use transactions::{
     AtomicWrite, BlockedPartition, Connection, LISTED_TRANSACTIONS_MAX, ProducerRequest,
@@ -178,6 +181,17 @@ impl Broker {
         self.access()
             .add_partitions(requester, (name, count), assignment, preparation, deadline)
             .await
+    }
+
+    /// Returns the guard that every change must pass which can destroy data.
+    pub fn guard(&self) -> Guard {
+        let BrokerComponents { cluster, replicas, groups, queues, .. } = &*self.components;
+        Guard::new(
+            Arc::clone(cluster),
+            Arc::clone(replicas),
+            Arc::clone(groups),
+            Arc::clone(queues),
+        )
     }
 
     /// Returns the holds that delay the default retention.

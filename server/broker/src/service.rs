@@ -7,12 +7,12 @@ use super::cluster::{
     GetDifferences, GetDisk, GetDistrusted, GetForks, GetInSync, GetObstacles, GetReplicaEnds,
     GetSharedSettings, GetStatus, Probe, ReadProbe, RecreateCoordinators, Register, RollCall,
 };
-use super::copies::{CheckClaim, GetMirrors, MirrorSessionHeartbeat};
+use super::copies::{CheckClaim, GetMirrors, GetRounds, MirrorSessionHeartbeat, ReportRound};
 use super::groups::{
     BeginPoll, CheckPollDelivery, Commit, CommitForward, CommitReceived, DeleteGroup,
-    DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetHolds,
-    GetOffsetsWithStability, GetPartitionCommits, GetPositions, GetResets, Join, Leave, ListGroups,
-    MemberHeartbeat, Seek, StartAddedPartitions, Subscribe,
+    DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetExpiringOffsets,
+    GetHolds, GetOffsetsWithStability, GetPartitionCommits, GetPositions, GetResets, Join, Leave,
+    ListGroups, MemberHeartbeat, Seek, StartAddedPartitions, Subscribe,
 };
 use super::lag::{GetFirstReads, ShareReadStarts};
 use super::limits::GetLimits;
@@ -29,21 +29,24 @@ use super::repair::diagnose::Diagnose;
 use super::repair::discard::{DiscardEntries, HealAt, SettleLoss};
 use super::repair::recover::InspectReplicas;
 use super::replicas::{
-    AppendBatch, AppendKeyed, AppendLetter, ClaimKey, ConfirmFollower, CopyBatches,
+    AppendBatch, AppendKeyed, AppendLetter, AwaitReadable, ClaimKey, ConfirmFollower, CopyBatches,
     CopyTransactions, CountRecords, DiskTopics, EndCopied, FetchBatches, FindKey, FindOldest,
-    GetHeldBack, GetHistory, GetRevision, GetStableEnds, GetTail, GetTransactionHistory,
-    ReadBatches, ReadForLeader, ReadReplica, ReadWithMarkers, ReportDiskUsage, SkipRecords,
-    TrimLog,
+    GetExpiryEnd, GetHeldBack, GetHistory, GetRevision, GetStableEnds, GetTail,
+    GetTransactionHistory, ReadBatches, ReadForLeader, ReadReplica, ReadUndecided, ReadWithMarkers,
+    ReportDiskUsage, ReportScarceInodes, SkipRecords, TrimLog,
 };
 use super::routing::{
     Call, GetLeaders, GetPermit, Lateness, NotServed, Peers, Permit, RELAY_KIND, Serve, Target,
     decode_request, encode_not_served, encode_reply, undecodable, with_stages,
 };
 use super::schemas::ChangeSchemas;
-use super::tiering::{ChangeLocation, CheckLocation, DiscardOffsets, ForceDiscard, GetTierStatus};
+use super::tiering::{
+    ChangeLocation, CheckFingerprint, CheckLocation, DiscardOffsets, ForceDiscard, GetTierStatus,
+};
 use super::transactions::{
     AbortTransaction, AppendInTransaction, BeginRequest, CommitInTransaction, CommitRequest,
-    DescribeTransaction, EndParticipant, Enlist, GetOrphanDecision, ListTransactions,
+    DescribeTransaction, EndParticipant, Enlist, GetMomentEnds, GetOrphanDecision,
+    ListTransactions, PauseCommits, ResumeCommits,
 };
 use bytes::Bytes;
 use futures::FutureExt;
@@ -154,6 +157,10 @@ impl PeerService {
                 _admitted = replicas.admission().fetch()?;
                 raw.prepare::<ReadBatches>(replicas)
             }
+            AwaitReadable::KIND => {
+                _admitted = replicas.admission().fetch()?;
+                raw.prepare::<AwaitReadable>(replicas)
+            }
             ReadReplica::KIND => {
                 _admitted = replicas.admission().fetch()?;
                 raw.prepare::<ReadReplica>(replicas)
@@ -161,6 +168,7 @@ impl PeerService {
             ConfirmFollower::KIND => raw.prepare::<ConfirmFollower>(replicas),
             GetStableEnds::KIND => raw.prepare::<GetStableEnds>(replicas),
             CountRecords::KIND => raw.prepare::<CountRecords>(replicas),
+            GetExpiryEnd::KIND => raw.prepare::<GetExpiryEnd>(replicas),
             SkipRecords::KIND => raw.prepare::<SkipRecords>(replicas),
             RELAY_KIND => {
                 return Box::pin(components.router.serve_relay(from, group, raw.body.clone()))
@@ -170,6 +178,10 @@ impl PeerService {
             TrimLog::KIND => raw.prepare::<TrimLog>(replicas),
             ReportDiskUsage::KIND => {
                 replicas.record_disk_report(from, raw.decode()?.0);
+                return Ok(encode_reply(()));
+            }
+            ReportScarceInodes::KIND => {
+                replicas.record_scarce_inodes(from, raw.decode()?.0);
                 return Ok(encode_reply(()));
             }
             DiskTopics::KIND => {
@@ -223,6 +235,7 @@ impl PeerService {
             GetPositions::KIND => raw.prepare::<GetPositions>(groups),
             GetPartitionCommits::KIND => raw.prepare::<GetPartitionCommits>(groups),
             GetHolds::KIND => raw.prepare::<GetHolds>(groups),
+            GetExpiringOffsets::KIND => raw.prepare::<GetExpiringOffsets>(groups),
             StartAddedPartitions::KIND => raw.prepare::<StartAddedPartitions>(groups),
             GetHeldTopics::KIND => raw.prepare::<GetHeldTopics>(&*components.holds),
             ExportOffsets::KIND => raw.prepare::<ExportOffsets>(groups),
@@ -232,6 +245,12 @@ impl PeerService {
                 raw.prepare::<MirrorSessionHeartbeat>(replicas.copies())
             }
             GetMirrors::KIND => raw.prepare::<GetMirrors>(replicas.copies()),
+            ReportRound::KIND => raw.prepare::<ReportRound>(replicas.copies()),
+            GetRounds::KIND => raw.prepare::<GetRounds>(replicas.copies()),
+            PauseCommits::KIND => raw.prepare::<PauseCommits>(transactions),
+            ResumeCommits::KIND => raw.prepare::<ResumeCommits>(transactions),
+            GetMomentEnds::KIND => raw.prepare::<GetMomentEnds>(transactions),
+            ReadUndecided::KIND => raw.prepare::<ReadUndecided>(replicas),
             CheckClaim::KIND => raw.prepare::<CheckClaim>(replicas.copies()),
             CheckPollDelivery::KIND => raw.prepare::<CheckPollDelivery>(groups),
             GetOffsetsWithStability::KIND => raw.prepare::<GetOffsetsWithStability>(groups),
@@ -268,6 +287,7 @@ impl PeerService {
             ReadForLeader::KIND => raw.prepare::<ReadForLeader>(replicas),
             ForceDiscard::KIND => raw.prepare::<ForceDiscard>(&*components.tiering),
             ChangeLocation::KIND => raw.prepare::<ChangeLocation>(&*components.tiering),
+            CheckFingerprint::KIND => raw.prepare::<CheckFingerprint>(&*components.tiering),
             CheckLocation::KIND => raw.prepare::<CheckLocation>(&*components.tiering),
             ShareDifferences::KIND => raw.prepare::<ShareDifferences>(repairs),
             GetStateDigest::KIND => raw.prepare::<GetStateDigest>(repairs),

@@ -102,6 +102,7 @@ impl Broker {
         let (initial_members, join) = resolve_bootstrap(id, bootstrap);
         let member_ids = initial_members.iter().map(|member| NodeId(member.id)).collect();
         let identity = identity::Identity::open(store.state(), id, member_ids)?;
+        options.founding.check_cluster(identity.cluster)?;
         finish_replacement(&store)?;
         let known_peers = identity::peers(store.state())?;
         if identity.founders.is_empty() && join.is_empty() && known_peers.is_empty() {
@@ -368,9 +369,10 @@ impl BrokerComponents {
         tasks.spawn("seal early", seal_early(router(), replicas()));
         let scrubber = Scrubber { router: router(), replicas: replicas(), live: live.clone() };
         let (gate, tiering) = (router(), Arc::clone(&self.tiering));
+        let transactions = Arc::clone(&self.transactions);
         tasks.spawn("tiering", async move {
             gate.await_floor().await;
-            tiering.run().await;
+            tiering.run(&transactions).await;
         });
         tasks.spawn("scrub", scrubber.run(Arc::clone(&self.repairs)));
         tasks.spawn("count records", count_records(replicas()));

@@ -184,11 +184,12 @@ pub struct Config {
     #[arg(long, env = "OTTLA_OIDC_USER_CLAIM", value_name = "CLAIM", default_value = "sub")]
     #[arg(hide_short_help = true)]
     pub oidc_user_claim: String,
-    /// Prefix for the identity provider's user names, such as sso:, to keep them apart from local
-    /// users
+    /// Prefix for the identity provider's user names, which keeps them apart from local users; if
+    /// it is empty, they share their ACLs [default: sso:]
     #[arg(long, env = "OTTLA_OIDC_USER_PREFIX", value_name = "PREFIX", hide_short_help = true)]
     pub oidc_user_prefix: Option<String>,
-    /// Identity provider user to treat as an administrator; repeatable [default: none]
+    /// Identity provider user to treat as an administrator, with its prefix; repeatable
+    /// [default: none]
     #[arg(long = "oidc-admin", env = "OTTLA_OIDC_ADMIN", value_name = "USER")]
     #[arg(value_delimiter = ',', hide_short_help = true)]
     pub oidc_admins: Vec<String>,
@@ -405,6 +406,13 @@ pub struct Config {
     pub read_memory_bytes: Option<usize>,
 }
 
+impl Config {
+    /// Returns the prefix of the names of the identity provider's users.
+    pub fn oidc_prefix(&self) -> &str {
+        self.oidc_user_prefix.as_deref().unwrap_or("sso:")
+    }
+}
+
 impl Default for Config {
     fn default() -> Self {
         let matches = flags().get_matches_from([NAME]);
@@ -619,6 +627,13 @@ impl Config {
         {
             return invalid("oidc-admin and oidc-user-prefix require oidc-issuer".into());
         }
+        let prefix = self.oidc_prefix();
+        if let Some(admin) = self.oidc_admins.iter().find(|admin| !admin.starts_with(prefix)) {
+            return invalid(format!(
+                "oidc-admin {admin:?} matches no user, because oidc-user-prefix is {prefix:?}: \
+                 specify {prefix}{admin}"
+            ));
+        }
         if !self.initial.is_empty() && !self.join.is_empty() {
             let message = "initial and join are mutually exclusive: a node either bootstraps a cluster or joins one";
             return invalid(message.into());
@@ -709,6 +724,20 @@ mod tests {
     #[test]
     fn the_default_configuration_is_valid() {
         assert_eq!(Config::default().check(), Ok(()));
+    }
+
+    #[test]
+    fn an_administrator_of_the_identity_provider_must_have_its_prefix() {
+        for (flags, is_valid) in [
+            ("--oidc-admin=sso:ops", true),
+            ("--oidc-admin=ops", false),
+            ("--oidc-admin=ops --oidc-user-prefix=", true),
+            ("--oidc-admin=id:ops,sso:ops --oidc-user-prefix=id:", false),
+        ] {
+            let line = format!("--secure=dir --oidc-issuer=https://id.example {flags}");
+            let args: Vec<&str> = line.split(' ').collect();
+            assert_eq!(parse(&args).check().is_ok(), is_valid, "{flags}");
+        }
     }
 
     #[test]

@@ -52,7 +52,7 @@ mod transactions;
 
 pub use crate::transaction::AbortedTransaction;
 pub use append::{BatchAppend, Receipt, Started, Submitter};
-pub use copied::COPIED_SEQUENCE;
+pub use copied::{COPIED_ABORT_SEQUENCE, COPIED_SEQUENCE};
 pub use digest::{Contents, Digest, DigestError};
 pub use follower::{FollowerLease, FollowerState};
 pub use isolation::ReadView;

@@ -169,8 +169,7 @@ impl RequestPrincipal {
             }
             RequiredPermission::CreateTopic => self.check_create(params.get("topic")?),
             RequiredPermission::Cluster(operation) => self.check_cluster(operation),
-            RequiredPermission::WriteAnyTopic => self.check_any_topic(Operation::Write),
-            RequiredPermission::AlterAnyTopic => self.check_any_topic(Operation::Alter),
+            RequiredPermission::AnyTopic(operation) => self.check_any_topic(operation),
         }
     }
 }

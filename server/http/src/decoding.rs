@@ -119,7 +119,7 @@ impl SchemaSource {
             Self::BuiltIn { broker, catalog, caught_up } => (broker, catalog, caught_up),
         };
         if let Some(stored) = catalog.schema(frame.id) {
-            return Some(broker.schemas().compile(catalog, stored));
+            return Some(broker.schemas().decoder(catalog, stored));
         }
         Some(Err(match caught_up.as_ref()? {
             Ok(()) => schema::Error::new(format_args!("the registry has no schema {}", frame.id)),

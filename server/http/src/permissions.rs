@@ -48,10 +48,8 @@ pub(super) enum RequiredPermission {
     Ticket,
     /// This operation on the cluster.
     Cluster(Operation),
-    /// `Write` on some topic.
-    WriteAnyTopic,
-    /// `Alter` on some topic.
-    AlterAnyTopic,
+    /// The operation on some topic.
+    AnyTopic(Operation),
 }
 
 impl RequiredPermission {
@@ -75,8 +73,7 @@ impl RequiredPermission {
             | Self::Schemas
             | Self::Ticket
             | Self::Cluster(_)
-            | Self::WriteAnyTopic
-            | Self::AlterAnyTopic => None,
+            | Self::AnyTopic(_) => None,
         }
     }
 
@@ -172,7 +169,7 @@ const ROUTE_PERMISSIONS: &[(&str, &str, RequiredPermission)] = &[
     ("POST", "/v1/tickets", RequiredPermission::Ticket),
     ("GET", "/v1/quotas", RequiredPermission::Cluster(DescribeConfigs)),
     ("PUT", "/v1/quotas", RequiredPermission::Cluster(AlterConfigs)),
-    ("POST", "/v1/producers", RequiredPermission::WriteAnyTopic),
+    ("POST", "/v1/producers", RequiredPermission::AnyTopic(Write)),
     ("GET", "/v1/transactions", RequiredPermission::Authenticated),
     ("POST", "/v1/transactions", RequiredPermission::AtomicWrite),
     ("GET", "/v1/transactions/{id}", RequiredPermission::TransactionalId(Describe)),
@@ -185,7 +182,10 @@ const ROUTE_PERMISSIONS: &[(&str, &str, RequiredPermission)] = &[
     ("GET PUT", "/v1/offsets", RequiredPermission::Authenticated),
     ("GET", "/v1/mirrors", RequiredPermission::Authenticated),
     ("POST", "/v1/mirrors/promote", RequiredPermission::Authenticated),
-    ("PUT DELETE", "/v1/copy-sessions/{session}", RequiredPermission::AlterAnyTopic),
+    ("PUT DELETE", "/v1/copy-sessions/{session}", RequiredPermission::AnyTopic(Alter)),
+    ("GET", "/v1/moment", RequiredPermission::AnyTopic(Read)),
+    ("POST", "/v1/mirrors/rounds", RequiredPermission::Authenticated),
+    ("PUT", "/v1/copy-sessions/{session}/round", RequiredPermission::AnyTopic(Alter)),
     ("PUT", "/v1/topics/{topic}/origin", RequiredPermission::Topic(Alter)),
     ("PATCH", "/v1/topics/{topic}/origin", RequiredPermission::Copy),
     ("GET", "/v1/topics", RequiredPermission::Authenticated),
@@ -324,8 +324,12 @@ mod tests {
                 RequiredPermission::Ticket => {
                     "authentication; the `url` in the body is authorized as a read".to_owned()
                 }
-                RequiredPermission::WriteAnyTopic => "Write on some topic".to_owned(),
-                RequiredPermission::AlterAnyTopic => "Alter on some topic".to_owned(),
+                RequiredPermission::AnyTopic(Read) => {
+                    "Read on some topic; results are filtered by permission".to_owned()
+                }
+                RequiredPermission::AnyTopic(operation) => {
+                    format!("{} on some topic", verb(operation))
+                }
             };
             writeln!(text, "| {} `{route}` | {permission} |", methods.replace(' ', ", ")).unwrap();
         }

@@ -70,8 +70,8 @@ pub(super) struct ErrorBody<'a> {
     /// For a fenced producer, the epoch that fenced it, as in the `Producer-Epoch` header.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) producer_epoch: Option<i16>,
-    /// For some errors, `tiered_storage` if the tier cannot be read, or `needs_force` if a forced
-    /// request would succeed.
+    /// For some errors, `tiered_storage` if the tier cannot be read, `needs_force` if a forced
+    /// request would succeed, or `loss_not_accepted` if the change would destroy unfinished work.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub(super) cause: Option<ErrorCause>,

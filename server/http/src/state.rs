@@ -15,8 +15,8 @@ use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method};
 use raft::NodeId;
 use server_broker::{Broker, LogEnds, LoginPolicy};
 use server_core::client_limits::Callers;
-use server_core::client_limits::DecompressionLimiter;
 use server_core::client_limits::{Budget, ConcurrencyLimit, ConcurrencyPermit, MemoryPool};
+use server_core::client_limits::{DecompressionLimiter, UnfinishedBatches};
 use server_core::error::{Error, ErrorKind};
 use server_core::security::Tls;
 use server_core::tasks::Tasks;
@@ -90,13 +90,15 @@ impl HttpState {
         registry: Option<schema::Registry>,
         stopping: CancellationToken,
     ) -> Self {
-        let limiter = DecompressionLimiter::new(limits.inflations_max, limits.inflation_wait_max);
+        let memory = broker.replicas().node_memory();
+        let mut limiter =
+            DecompressionLimiter::new(limits.inflations_max, limits.inflation_wait_max);
+        limiter.unfinished = UnfinishedBatches::new(memory.budgets.unfinished_batches());
         let limiter = Arc::new(limiter);
         let budget = |bytes_max, description| {
             Budget::new(vec![MemoryPool::new(bytes_max, description)], Arc::clone(&limiter))
         };
         let follows = ConcurrencyLimit::new(limits.follows_max, "streams that follow a log");
-        let memory = broker.replicas().node_memory();
         let request_budget =
             budget(limits.bodies_bytes_max, "request body bytes").within(&memory.incoming);
         let response_budget =

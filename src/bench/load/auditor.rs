@@ -85,7 +85,7 @@ impl Auditor {
                 self.read(partition, cursor, &mut fetcher, &mut tallies).await?;
                 if let Some(log_start) = cursor.retained.trim_to(self.keep_bytes) {
                     let Target { client, topic, .. } = &*self.target;
-                    client.trim(topic, PartitionId(partition), log_start).await?;
+                    client.accepting_loss().trim(topic, PartitionId(partition), log_start).await?;
                 }
             }
             if let Some(ends) = ends {

@@ -112,8 +112,8 @@ async fn churn_once(brokers: Vec<String>, client: &Client, number: u64) -> Resul
     client.leave_group(group, &joined.member_id).await?;
     let topic_partition = TopicPartition { topic: topic.clone(), partition: PartitionId(0) };
     client.commit(group, None, &[Commit::new(topic_partition, 1)]).await?;
-    client.delete_group(group).await?;
-    client.delete(&topic).await?;
+    client.accepting_loss().delete_group(group).await?;
+    client.accepting_loss().delete(&topic).await?;
     Ok(())
 }
 

@@ -68,7 +68,7 @@ pub(in crate::bench) async fn run(
         let target = Arc::new(Target::open(client, topic).await?);
         target.check_kafka_addresses().await?;
         cases.push(Box::pin(measure(args, &load, &target, nodes, output)).await?);
-        client.delete(&target.topic).await?;
+        client.accepting_loss().delete(&target.topic).await?;
     }
     Ok(KeyedReport {
         bench: "keyed",

@@ -85,7 +85,7 @@ pub(in crate::bench) async fn run(
         if pattern == Pattern::Small {
             verify_offsets(&target, &written).await?;
         }
-        client.delete(&target.topic).await?;
+        client.accepting_loss().delete(&target.topic).await?;
         let total = recorder.take();
         let has_commits = pattern != Pattern::Idempotent;
         Ok(Case {

@@ -78,7 +78,7 @@ pub(in crate::bench) async fn delete(
     signals: &mut ShutdownSignals,
 ) -> Result<(), Failure> {
     let deleted = signals.run_cancellable(async {
-        match client.delete(topic).await {
+        match client.accepting_loss().delete(topic).await {
             Ok(()) | Err(Error::Refused { status: 404, .. }) => Ok(()),
             Err(error) => Err(error.into()),
         }

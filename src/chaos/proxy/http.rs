@@ -71,7 +71,12 @@ impl HttpProxy {
         request: Request<Incoming>,
     ) -> io::Result<Response<Body>> {
         let (head, body) = request.into_parts();
-        let route = Route::of(&head.method, head.uri.path());
+        let mut parameters = head.uri.query().unwrap_or_default().split('&');
+        let route = if parameters.any(|it| it == "dry_run=true") {
+            Route::Other(None)
+        } else {
+            Route::of(&head.method, head.uri.path())
+        };
         let mut operation = route.operation();
         let body = if route.is_decoded() || body.is_end_stream() {
             let bytes = collect(Body::wrap(body)).await?;

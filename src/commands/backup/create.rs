@@ -28,7 +28,7 @@ pub(crate) struct CreateArgs {
     /// Additional data to back up
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
     include: Vec<OptionalBackupContent>,
-    /// Read and write every file again, which replaces damaged ones
+    /// Read and write every file again, instead of reusing those of earlier backups
     #[arg(long)]
     full: bool,
     /// Leave out the records of tiered topics; a restore reads them from the tier location

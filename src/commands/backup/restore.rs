@@ -36,7 +36,8 @@ pub(crate) struct RestoreArgs {
     #[arg(conflicts_with_all = ["rewind_groups", "latest_offsets"])]
     new_name: Option<TopicName>,
     /// Restore each partition up to its first record at or after this time (RFC 3339, or
-    /// milliseconds since 1970), without the transactions that are unfinished there
+    /// milliseconds since 1970); if that would split a transaction, go back to the last moment
+    /// before it
     #[arg(long, value_name = "TIME", value_parser = timestamp::parse)]
     until: Option<i64>,
     /// Cluster-wide state to restore as well; a new cluster without topics gets everything except
@@ -44,6 +45,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
     include: Vec<IncludedState>,
     /// Reset consumer groups and queues to the offsets in the backup, even if they have later ones
+    /// or were rewound
     #[arg(long)]
     rewind_groups: bool,
     /// Restore this group's latest offsets even if transactions are left out, because it uses none;
@@ -53,6 +55,9 @@ pub(crate) struct RestoreArgs {
     /// Restore from an incomplete backup
     #[arg(long)]
     allow_incomplete: bool,
+    /// Restore although the result differs from one moment of the source in this respect
+    #[arg(long, value_name = "WHAT", value_delimiter = ',')]
+    accept_loss: Vec<AcceptedLoss>,
     /// Skip verifying the files before the restore starts; a damaged file then stops the restore
     /// midway
     #[arg(long)]
@@ -62,6 +67,17 @@ pub(crate) struct RestoreArgs {
     dry_run: bool,
     #[command(flatten)]
     session: SessionArgs,
+}
+
+/// The values of `--accept-loss`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum AcceptedLoss {
+    /// End each partition on its own at --until or in a tier location, instead of going back to a
+    /// moment
+    Transactions,
+    /// Keep the positions of groups and queues that have diverged from the backup, and let its
+    /// offset-retention-ms expire groups with unread records
+    Offsets,
 }
 
 impl RestoreArgs {
@@ -75,8 +91,10 @@ impl RestoreArgs {
             until: self.until,
             include: self.include.iter().copied().map(Into::into).collect(),
             rewind_groups: self.rewind_groups,
+            may_lose_offsets: self.accept_loss.contains(&AcceptedLoss::Offsets),
             latest_offsets: self.latest_offsets.clone(),
             allow_incomplete: self.allow_incomplete,
+            may_split_transactions: self.accept_loss.contains(&AcceptedLoss::Transactions),
             skip_verify: self.skip_verify,
             dry_run: self.dry_run,
             session: self.session.options(),
@@ -92,6 +110,10 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     if args.new_name.is_some() && args.topic.len() > 1 {
         return Err(Failure::new(Exit::Usage, "--as takes a single --topic"));
+    }
+    if args.rewind_groups && args.accept_loss.contains(&AcceptedLoss::Offsets) {
+        let message = "--rewind-groups replaces the positions that --accept-loss offsets keeps";
+        return Err(Failure::new(Exit::Usage, message));
     }
     let storage = args.location.open(false, output).await?;
     let reporter = OutputReporter::new(output);

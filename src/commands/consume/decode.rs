@@ -1,13 +1,13 @@
 //! `--decode`: prints keys and values that were written with a schema registry as JSON.
 //!
-//! The nodes decode, so the command needs neither the registry's address nor its credentials. When
-//! a record in the wire format is about to be printed, the page that starts with it is read again
-//! with `decode=schema`.
+//! The nodes decode, so the command needs neither the registry's address nor its credentials. A
+//! search returns its matches decoded. When a consumed record in the wire format is about to be
+//! printed, the page that starts with it is read again with `decode=schema`.
 
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::record::{PrintableRecord, RecordAsJson};
-use client::{Call, Client};
+use client::{Call, Client, Error, Search};
 use protocol::{PartitionId, TopicName, TopicPartition};
 use schema::{Frame, KEY_HEADER, SchemaId, VALUE_HEADER};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -16,7 +16,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io;
 
-/// The number of records in the first page, which suits the scattered matches of a search.
+/// The number of records in the first page, which suits a command that prints only a few.
 const PAGE_RECORDS_MIN: u64 = 4;
 /// The factor by which pages grow while a partition is read in sequence.
 const PAGE_GROWTH: u64 = 8;
@@ -90,24 +90,16 @@ impl Decoder {
         &mut self,
         record: &'a R,
     ) -> Result<DecodedRecord<'a, R>, Failure> {
-        let key_id = schema_id(record, record.key(), KEY_HEADER);
-        let value_id = schema_id(record, record.value(), VALUE_HEADER);
-        if key_id.is_none() && value_id.is_none() {
+        if schema_ids(record) == [None, None] {
             return Ok(DecodedRecord { record, key: None, value: None });
         }
         let at = TopicPartition::new(record.topic().clone(), record.partition());
-        let found = self.find(at, record.offset()).await?;
-        let reason = if found.is_some() { NO_SCHEMAS } else { REMOVED };
-        let failed = |id| Decoding {
-            id,
-            format: None,
-            message: None,
-            decoded: None,
-            error: Some(reason.to_owned()),
-        };
-        let key = found.and_then(|it| it.key_schema.clone()).or_else(|| key_id.map(failed));
-        let value = found.and_then(|it| it.value_schema.clone()).or_else(|| value_id.map(failed));
-        Ok(DecodedRecord { record, key, value })
+        Ok(match self.find(at, record.offset()).await? {
+            Some(PageRecord { key_schema, value_schema, .. }) => {
+                DecodedRecord::new(record, key_schema.clone(), value_schema.clone(), NO_SCHEMAS)
+            }
+            None => DecodedRecord::new(record, None, None, REMOVED),
+        })
     }
 
     /// Returns the record at `offset` from the partition's page, after reading a new page if
@@ -158,26 +150,51 @@ impl Decoder {
     }
 }
 
-fn schema_id(
-    record: &impl PrintableRecord,
-    bytes: Option<&[u8]>,
-    header: &str,
-) -> Option<SchemaId> {
-    let header = record.headers().filter(|(name, _)| name == header).last();
-    Frame::parse(bytes?, header.and_then(|(_, value)| value)).map(|frame| frame.id)
+/// Returns the schemas that the key and the value name.
+fn schema_ids(record: &impl PrintableRecord) -> [Option<SchemaId>; 2] {
+    [(record.key(), KEY_HEADER), (record.value(), VALUE_HEADER)].map(|(bytes, header)| {
+        let header = record.headers().filter(|(name, _)| name == header).last();
+        Frame::parse(bytes?, header.and_then(|(_, value)| value)).map(|frame| frame.id)
+    })
 }
 
-impl<R: PrintableRecord> DecodedRecord<'_, R> {
+impl<'a, R: PrintableRecord> DecodedRecord<'a, R> {
+    /// A key or value that names a schema, but that the node has not decoded, fails with `reason`.
+    fn new(record: &'a R, key: Option<Decoding>, value: Option<Decoding>, reason: &str) -> Self {
+        let [key_id, value_id] = schema_ids(record);
+        let failed = |id| Decoding {
+            id,
+            format: None,
+            message: None,
+            decoded: None,
+            error: Some(reason.to_owned()),
+        };
+        let key = key.or_else(|| key_id.map(failed));
+        let value = value.or_else(|| value_id.map(failed));
+        Self { record, key, value }
+    }
+
+    /// Returns the decoded form of `record`, which is the last match of `search`.
+    pub(super) fn of_match(record: &'a R, search: &Search) -> Result<Self, Error> {
+        let parse = |json: Option<&RawValue>| {
+            let parsed = json.map(|json| serde_json::from_str::<Decoding>(json.get())).transpose();
+            parsed.map_err(|error| Error::Unreadable(format!("search response: {error}")))
+        };
+        let key = parse(search.key_schema())?;
+        let value = parse(search.value_schema())?;
+        Ok(Self::new(record, key, value, NO_SCHEMAS))
+    }
+
     /// Prints the original record as JSON, with `key_schema` and `value_schema` added.
     pub(super) fn print_json(&self, output: &mut Output) -> io::Result<()> {
         #[derive(Serialize)]
-        struct Line<'a, T> {
+        struct Line<'b, T> {
             #[serde(flatten)]
             record: T,
             #[serde(skip_serializing_if = "Option::is_none")]
-            key_schema: Option<&'a Decoding>,
+            key_schema: Option<&'b Decoding>,
             #[serde(skip_serializing_if = "Option::is_none")]
-            value_schema: Option<&'a Decoding>,
+            value_schema: Option<&'b Decoding>,
         }
         let key_schema = self.key.as_ref();
         let value_schema = self.value.as_ref();

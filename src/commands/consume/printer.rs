@@ -1,14 +1,14 @@
 //! Turns records into output. `ottla consume`, with or without a group, and `ottla search` print
 //! through this module.
 
-use super::decode::Decoder;
+use super::decode::{DecodedRecord, Decoder};
 use super::template::OutputTemplate;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
 use crate::cli::record::{PrintableRecord, RecordAsJson};
 use clap::Args;
-use client::Client;
+use client::{Client, Search};
 use std::str::FromStr;
 
 /// The flags that control how records are printed.
@@ -75,16 +75,45 @@ impl RecordPrinter {
         record: &impl PrintableRecord,
         output: &mut Output,
     ) -> Result<(), Failure> {
-        match (&self.format, &mut self.decoder) {
-            (RecordFormat::Json, None) => output.json(&RecordAsJson(record))?,
-            (RecordFormat::Text(template), None) => template.print(record, output)?,
-            (RecordFormat::Json, Some(decoder)) => {
-                decoder.decode(record).await?.print_json(output)?;
-            }
-            (RecordFormat::Text(template), Some(decoder)) => {
-                let record = decoder.decode(record).await?;
+        match &mut self.decoder {
+            Some(decoder) => self.format.print_decoded(&decoder.decode(record).await?, output),
+            None => self.format.print(record, output),
+        }
+    }
+
+    /// Writes the last match of a search to the output buffer.
+    pub(crate) fn print_match(
+        &self,
+        record: &impl PrintableRecord,
+        search: &Search,
+        output: &mut Output,
+    ) -> Result<(), Failure> {
+        if self.decoder.is_none() {
+            return self.format.print(record, output);
+        }
+        self.format.print_decoded(&DecodedRecord::of_match(record, search)?, output)
+    }
+}
+
+impl RecordFormat {
+    fn print(&self, record: &impl PrintableRecord, output: &mut Output) -> Result<(), Failure> {
+        match self {
+            Self::Json => output.json(&RecordAsJson(record))?,
+            Self::Text(template) => template.print(record, output)?,
+        }
+        Ok(())
+    }
+
+    fn print_decoded(
+        &self,
+        record: &DecodedRecord<'_, impl PrintableRecord>,
+        output: &mut Output,
+    ) -> Result<(), Failure> {
+        match self {
+            Self::Json => record.print_json(output)?,
+            Self::Text(template) => {
                 record.warn_of_failures(output)?;
-                template.print(&record, output)?;
+                template.print(record, output)?;
             }
         }
         Ok(())

@@ -17,6 +17,10 @@ pub(super) fn read(path: &Path) -> Result<Desired, Failure> {
 }
 
 fn parse(text: &str) -> Result<Desired, String> {
+    // A failed export leaves an empty file, with which `--prune` would remove everything.
+    if text.lines().all(|line| line.trim().is_empty() || line.trim_start().starts_with('#')) {
+        return Err("the file is empty; to declare nothing, write {}".to_owned());
+    }
     if text.trim_start().starts_with('{') {
         return serde_json::from_str(text).map_err(|error| {
             let before = text.split_inclusive('\n').take(error.line().saturating_sub(1));

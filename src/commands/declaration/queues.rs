@@ -3,13 +3,10 @@
 use super::{Declaration, Desired};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use crate::cli::output::Output;
-use crate::commands::at_risk;
 use crate::commands::queue::parse_name;
 use client::queue::{QueueOffset, QueueSpec};
 use client::{Client, Error};
 use copy::transfer::queue_plan::{QueueStep, setting_changes};
-use copy::transfer::source::parse_topic_name;
 use server_core::metadata::Settings;
 use server_core::queue::names;
 use std::collections::BTreeSet;
@@ -99,24 +96,19 @@ pub(super) async fn conflict(step: &QueueStep, client: &Client) -> Result<Option
     Ok(reason.map(|reason| Failure::new(Exit::Conflict, format!("queue {name}: {reason}"))))
 }
 
-/// Warns about the progress that a step discards. Returns whether it may remove scheduled jobs.
-pub(super) async fn warn_about_removed_topics(
-    step: &QueueStep,
-    current: &Declaration,
-    client: &Client,
-    output: &Output,
-) -> Result<bool, Failure> {
-    let name = &step.name;
-    let (Some(kept), Some(queue)) = (&step.spec.topics, current.queues.get(name)) else {
-        return Ok(false);
-    };
-    let mut has_jobs = false;
-    for topic in queue.topics.iter().filter(|topic| !kept.contains(topic)) {
-        output.warn(format!("queue {name} forgets its progress in topic {topic}"));
-        let jobs = at_risk::in_topics(client, name, [parse_topic_name(topic)?]).await;
-        has_jobs |= at_risk::warn(jobs, &format!("leaving topic {topic}"), output);
-    }
-    Ok(has_jobs)
+/// Returns the part of a step that can destroy work. The rest may need topics that the file has yet
+/// to create.
+pub(super) async fn removals(step: &QueueStep, client: &Client) -> Result<QueueStep, Failure> {
+    let current = client.queue(&step.name).describe().await?;
+    let mut step = step.clone();
+    step.added_topics = None;
+    step.spec.overrides.clear();
+    let reads = |topic: &String| current.summary.topics.contains(topic);
+    step.spec.topics.get_or_insert_with(|| current.summary.topics.clone()).retain(reads);
+    step.spec.offsets.retain(|at| {
+        current.partitions.iter().any(|it| it.topic == at.topic && it.partition == at.partition)
+    });
+    Ok(step)
 }
 
 #[cfg(test)]

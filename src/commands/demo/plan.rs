@@ -363,9 +363,15 @@ mod tests {
 
     #[test]
     fn a_restart_reuses_the_previous_ports() {
-        let data = tempfile::tempdir().unwrap();
-        let plan = Plan::load_or_create(data.path(), Some(3), Ports::Any).unwrap().0;
-        assert_eq!(Plan::load_or_create(data.path(), None, Ports::Default).unwrap().0, plan);
+        // Any socket on the machine can take a port between the two starts.
+        let restart = || {
+            let data = tempfile::tempdir().unwrap();
+            let plan = Plan::load_or_create(data.path(), Some(3), Ports::Any).unwrap().0;
+            let restarted = Plan::load_or_create(data.path(), None, Ports::Default)?.0;
+            assert_eq!(restarted, plan);
+            Ok::<_, Failure>(data)
+        };
+        let data = (0..10).fold(restart(), |result, _| result.or_else(|_| restart())).unwrap();
         let failure = Plan::load_or_create(data.path(), Some(5), Ports::Any).unwrap_err();
         assert_eq!(failure.exit, Exit::Conflict);
     }

@@ -15,6 +15,7 @@ macro_rules! chart_files {
 const FILES: &[(&str, &str)] = chart_files![
     "Chart.yaml",
     "files/alerts.yaml",
+    "files/start.sh",
     "templates/NOTES.txt",
     "templates/_names.tpl",
     "templates/certificates.yaml",

@@ -15,17 +15,22 @@ pub(crate) struct ImageArgs {
 
 /// Flags of `ottla generate kubernetes`.
 #[derive(Debug, Clone, Args)]
+#[command(group = clap::ArgGroup::new("security").required(true).args(["secure", "insecure"]))]
 pub(crate) struct KubernetesArgs {
     #[command(flatten)]
     image: ImageArgs,
     /// Require TLS and authentication, with the certificates in the Secret ottla-tls
     #[arg(long)]
     secure: bool,
+    /// Use no TLS or authentication, so that every pod that can connect is an administrator
+    #[arg(long)]
+    insecure: bool,
 }
 
 /// Returns the Kubernetes manifests.
 pub(super) fn kubernetes(args: &KubernetesArgs) -> String {
-    let (variant, scheme) = if args.secure { ("secure", "HTTPS") } else { ("insecure", "HTTP") };
+    let is_secure = args.secure || !args.insecure;
+    let (variant, scheme) = if is_secure { ("secure", "HTTPS") } else { ("insecure", "HTTP") };
     render(include_str!("kubernetes.yaml"), variant, &args.image).replace("{scheme}", scheme)
 }
 

@@ -2,13 +2,13 @@
 # Three brokers, each with its own volume. Create the cluster secret before you apply this file:
 #   head -c 32 /dev/urandom | base64 > cluster.secret
 #   kubectl create secret generic ottla --from-file=cluster.secret
-# Any client inside the Kubernetes cluster can use the brokers. `ottla generate kubernetes --secure` requires TLS and a login.
+# With --insecure, clients have all rights without a login. `ottla generate kubernetes --secure` requires TLS and a login.
 #end
 #if secure
 # Three brokers, each with its own volume, that require TLS and a login. Create the Secret ottla-tls before you apply this
 # file. It holds ca.crt, admin.password, node-ID.crt and node-ID.key for each node id, and ca.crl after a revocation.
 #end
-# These are the defaults of the Helm chart, which has options. docs/operate/kubernetes.md describes both.
+# The Helm chart creates the same objects, has options, and can generate certificates. docs/operate/kubernetes.md describes both.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -150,8 +150,6 @@ spec:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: OTTLA_DATA, value: /data }
-            - name: OTTLA_MEMORY_LIMIT_BYTES
-              valueFrom: { resourceFieldRef: { resource: limits.memory, divisor: "1" } }
 #if secure
             # These three let `kubectl exec` run commands as the administrator.
             - { name: OTTLA_SERVER, value: "https://localhost:8080" }

@@ -3,6 +3,7 @@
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
+use crate::commands::guard::{GuardFlags, Prompt};
 use client::Client;
 use server_core::coordinator::GroupName;
 
@@ -12,9 +13,8 @@ pub(crate) struct DeleteArgs {
     /// The groups to delete
     #[arg(required = true, value_parser = super::parse_name)]
     names: Vec<GroupName>,
-    /// Skip the confirmation prompt, which appears only on a terminal
-    #[arg(long, short)]
-    yes: bool,
+    #[command(flatten)]
+    guard: GuardFlags,
 }
 
 /// Deletes the groups in order, and stops at the first failure.
@@ -25,10 +25,20 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let names: Vec<&str> = args.names.iter().map(GroupName::as_str).collect();
     let question = format!("Delete {} with all committed offsets?", names.join(", "));
-    output.confirm(args.yes, &question).await?;
-    let mut deleted = Vec::new();
+    let mut impacts = Vec::new();
     for name in &args.names {
-        match client.delete_group(name.as_str()).await {
+        match client.preview(|client| async move { client.delete_group(name.as_str()).await }).await
+        {
+            Ok(impact) => impacts.push(impact),
+            Err(error) => return Err(super::group_failure(client, name, error).await),
+        }
+    }
+    if !args.guard.review(&impacts, (Prompt::Always, &question), output).await? {
+        return Ok(Exit::Done);
+    }
+    let mut deleted = Vec::new();
+    for (name, impact) in args.names.iter().zip(&impacts) {
+        match client.confirming(impact).delete_group(name.as_str()).await {
             Ok(()) => deleted.push(name.as_str()),
             Err(error) => {
                 output.deleted(&deleted)?;

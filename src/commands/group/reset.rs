@@ -7,6 +7,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
 use crate::cli::position::Position;
 use crate::cli::table::Table;
+use crate::commands::guard::{self, YesFlag};
 use crate::commands::{held_back, topic};
 use client::{Client, Reset, ResetTo};
 use protocol::TopicName;
@@ -45,6 +46,8 @@ pub(crate) struct ResetArgs {
     /// Only preview the reset, which is the default
     #[arg(long, hide = true, conflicts_with = "execute")]
     dry_run: bool,
+    #[command(flatten)]
+    sure: YesFlag,
 }
 
 impl From<Position> for ResetTo {
@@ -66,7 +69,7 @@ pub(super) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let ResetArgs { name, to, by, topics, execute, dry_run } = args;
+    let ResetArgs { name, to, by, topics, execute, dry_run, sure } = args;
     let execute = execute && !dry_run;
     let position = to;
     let to = match (to, by) {
@@ -75,7 +78,7 @@ pub(super) async fn run(
         (None, None) => return Err(Failure::new(Exit::Usage, "--to or --by is required")),
     };
     let topics = topics.iter().map(ToString::to_string).collect();
-    let reset = Reset { to, topics, dry_run: !execute };
+    let reset = Reset { to, topics, dry_run: true };
     let reset = client.reset_group(name.as_str(), &reset);
     let offsets = output.with_spinner("querying the partitions", reset).await?;
     if offsets.is_empty() {
@@ -85,9 +88,22 @@ pub(super) async fn run(
             "pass --topic TOPIC to set its offsets in that topic; `ottla group list` shows the groups",
         ));
     }
+    let (group, rows) = (name.as_str(), offsets.as_slice());
+    let apply = |client: Client| async move { client.apply_reset(group, rows).await };
+    let impact = client.preview(apply).await?;
+    // The broker checks for members before losses, so an attempt that accepts none fails before
+    // the prompt.
+    let is_refused = execute && guard::unless_refused(apply(client.clone()).await)?.is_none();
+    let is_lossy = guard::warn(&impact, output);
+    if is_refused {
+        output.confirm(sure.yes || !is_lossy, &format!("Reset the offsets of {name}?")).await?;
+        apply(client.confirming(&impact)).await?;
+    }
     match output.format() {
         Format::Json => {
-            output.json(&serde_json::json!({ "dry_run": !execute, "offsets": offsets }))?;
+            let result =
+                serde_json::json!({ "dry_run": !execute, "offsets": offsets, "impact": impact });
+            output.json(&result)?;
         }
         Format::Text if execute => output.done(&offsets, |offsets| format_rows(offsets))?,
         Format::Text => output.line(format_rows(&offsets))?,

@@ -28,14 +28,11 @@ pub(super) struct PromoteArgs {
     /// The client.properties with the TLS and SASL settings of a Kafka source
     #[arg(long, value_name = "FILE", requires = "from")]
     from_config: Option<PathBuf>,
-    /// The action for groups whose offsets are later in this cluster than in Kafka, or were
+    /// The action for groups whose offsets are later in this cluster than in the source, or were
     /// deleted there
-    #[arg(long, value_name = "ACTION", requires = "from")]
+    #[arg(long, value_name = "ACTION", requires_if("rewind", "from"))]
     later_offsets: Option<LaterOffsetsAction>,
-    /// Promote even if share groups of Kafka have a backlog, so that some finished jobs run again
-    #[arg(long, requires = "from")]
-    repeat_jobs: bool,
-    /// Promote without checks; records that have not been mirrored yet will be missing
+    /// Promote without the source; records that have not been mirrored yet will be missing
     #[arg(long)]
     force: bool,
     /// Run the checks without copying or promoting anything
@@ -48,7 +45,7 @@ pub(super) struct PromoteArgs {
 /// The values of `--later-offsets`.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum LaterOffsetsAction {
-    /// Use Kafka's offsets, because the groups were reset or deleted there
+    /// Use the source's offsets, because the groups were reset or deleted there
     Rewind,
     /// Keep the later offsets, because the groups have consumed in this cluster
     Keep,
@@ -62,8 +59,9 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let later_offsets = match args.later_offsets {
         None => LaterOffsets::Refuse,
-        Some(_) if !args.from.as_deref().is_some_and(is_kafka) => {
-            return Err(Failure::new(Exit::Usage, "--later-offsets needs a Kafka source"));
+        Some(LaterOffsetsAction::Rewind) if args.force => {
+            let message = "--later-offsets rewind needs the source, which --force does not use";
+            return Err(Failure::new(Exit::Usage, message));
         }
         Some(LaterOffsetsAction::Rewind) => LaterOffsets::Rewind,
         Some(LaterOffsetsAction::Keep) => LaterOffsets::Keep,
@@ -72,7 +70,6 @@ pub(super) async fn run(
     let options = PromotionOptions {
         topics: args.scope.topics(args.topics.as_ref()),
         force: args.force,
-        may_repeat_jobs: args.repeat_jobs,
         later_offsets,
         accepted: args.scope.accepted(),
         dry_run: args.dry_run,
@@ -82,6 +79,7 @@ pub(super) async fn run(
     let summary = loop {
         let from = args.from.as_deref();
         let needs_source = promotion.needs_source();
+        let mut connected = None;
         if let Some(from) = from.filter(|from| needs_source || !is_kafka(from)) {
             match connect_source(from, args.from_config.as_deref(), &target, &reporter).await {
                 Ok(source) => {
@@ -93,6 +91,7 @@ pub(super) async fn run(
                         let stop = stop_copy(ErrorKind::Interrupted);
                         promotion.catch_up(&source, stop, print).await?;
                     }
+                    connected = Some(source);
                 }
                 // The source may be reachable only for the running mirror.
                 Err(failure) if !needs_source => promotion.skip_source(&failure.message)?,
@@ -102,7 +101,7 @@ pub(super) async fn run(
                 Err(failure) => return Err(failure),
             }
         }
-        match promotion.finish().await {
+        match Box::pin(promotion.finish(connected.as_ref())).await {
             // A mirror that has ended can count as running until its session expires.
             Err(error) if from.is_some() && !needs_source => {
                 promotion = Promotion::begin(client, &target, &options, &reporter).await?;

@@ -27,12 +27,14 @@ pub(super) struct ScopeArgs {
 enum AcceptedLoss {
     /// Records that only the source has
     Records,
-    /// Group offsets that are hidden or out of range
+    /// Group offsets that are hidden, different, out of range or expiring, and jobs that run again
     Offsets,
     /// Restrictions that this cluster lacks
     Acls,
     /// Contexts, settings and schemas that the registry does not support
     Schemas,
+    /// Transactions that are in only some of their partitions
+    Transactions,
 }
 
 impl ScopeArgs {
@@ -54,6 +56,7 @@ impl ScopeArgs {
             AcceptedLoss::Offsets => LossKind::Offsets,
             AcceptedLoss::Acls => LossKind::Acls,
             AcceptedLoss::Schemas => LossKind::Schemas,
+            AcceptedLoss::Transactions => LossKind::Transactions,
         });
         accepted.collect()
     }

@@ -2,7 +2,7 @@
 
 use crate::cli::record::origin::Origin;
 use crate::cli::record::{self, ParsedRecord, rpk};
-use protocol::canonical;
+use protocol::{canonical, json_field};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -218,16 +218,23 @@ fn key_json<'a>(line: &'a [u8], field: &str) -> Result<Option<&'a str>, String> 
 /// Looks up a field of a JSON object. If no field has the exact name, dots in the name select
 /// nested objects.
 fn find_field<'a>(object: &'a [u8], name: &str) -> serde_json::Result<Option<&'a RawValue>> {
-    let fields: BTreeMap<String, &'a RawValue> = serde_json::from_slice(object)?;
-    if let Some(found) = fields.get(name) {
-        return Ok(Some(found));
+    let mut exact = None;
+    // The fields whose names end at a dot of `name`, by the length of their names.
+    let mut outer: BTreeMap<usize, &'a RawValue> = BTreeMap::new();
+    json_field::visit_members(object, &mut |field, value| match name.strip_prefix(field) {
+        Some("") => exact = Some(value),
+        Some(rest) if rest.starts_with('.') => {
+            outer.insert(field.len(), value);
+        }
+        Some(_) | None => {}
+    })?;
+    if exact.is_some() {
+        return Ok(exact);
     }
-    for (dot, _) in name.match_indices('.') {
-        let outer = name.get(..dot).unwrap_or_default();
-        let inner = name.get(dot + 1..);
-        let object = fields.get(outer).map(|json| json.get()).filter(|json| json.starts_with('{'));
-        if let (Some(object), Some(inner)) = (object, inner)
-            && let Some(found) = find_field(object.as_bytes(), inner)?
+    for (dot, json) in outer {
+        let inner = name.get(dot + 1..).unwrap_or_default();
+        if json.get().starts_with('{')
+            && let Some(found) = find_field(json.get().as_bytes(), inner)?
         {
             return Ok(Some(found));
         }
@@ -295,6 +302,7 @@ mod tests {
             (r#"{"a":{"b":1},"a.b":2}"#, "2"),
             (r#"{"a":{"b":100000000000000000000001}}"#, "100000000000000000000001"),
             (r#"{"a":{"b":1.10}}"#, "1.10"),
+            (r#"{"a":{"b":1},"a":{"b":2,"b":3}}"#, "3"),
             (r#"{"a":{"b":{"x": [1, "a b"] }}}"#, r#"{"x":[1,"a b"]}"#),
         ] {
             assert_eq!(split(&field, line), Ok(keyed(key, line)));

@@ -4,7 +4,7 @@ use super::settings::SettingArgs;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::commands::at_risk;
+use crate::commands::guard::{GuardFlags, Prompt};
 use crate::commands::topic;
 use client::{Client, TopicName};
 use copy::declaration::parse_setting_name;
@@ -30,9 +30,8 @@ pub(crate) struct AlterArgs {
     /// Restore the default of a setting, named as in `ottla queue describe`; repeatable
     #[arg(long, value_name = "NAME", value_parser = parse_setting_name)]
     delete: Vec<String>,
-    /// Skip the confirmation prompt of --remove-topic, which appears only on a terminal
-    #[arg(long, short)]
-    yes: bool,
+    #[command(flatten)]
+    guard: GuardFlags,
 }
 
 /// Applies all changes in one step.
@@ -41,7 +40,7 @@ pub(super) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let AlterArgs { name, add_topic, remove_topic, settings, delete, yes } = args;
+    let AlterArgs { name, add_topic, remove_topic, settings, delete, guard } = args;
     let queue = client.queue(&name);
     let changes = settings.into_spec(delete)?;
     if changes.start.is_some() && add_topic.is_empty() {
@@ -55,9 +54,6 @@ pub(super) async fn run(
                 format!("topic {topic} is both added and removed"),
             ));
         }
-        let jobs = at_risk::in_topics(client, &name, [topic.clone()]).await;
-        at_risk::warn(jobs, &format!("leaving topic {topic}"), output);
-        output.confirm(yes, &format!("Forget the progress of {name} in topic {topic}?")).await?;
     }
     if add_topic.is_empty() && remove_topic.is_empty() && changes.overrides.is_empty() {
         return Err(Failure::new(Exit::Usage, "no change was specified")
@@ -68,7 +64,20 @@ pub(super) async fn run(
         remove_topic.iter().try_for_each(|topic| super::check_reads(&current, topic))?;
     }
     let names = |topics: Vec<TopicName>| topics.into_iter().map(String::from).collect::<Vec<_>>();
-    let view = queue.alter_topics(&names(add_topic), &names(remove_topic), &changes).await?;
+    let (added, removed, changes) = (&names(add_topic), &names(remove_topic), &changes);
+    let name = &name;
+    let alter = |client: Client| async move {
+        client.queue(name).alter_topics(added, removed, changes).await
+    };
+    let impact = client.preview(alter).await?;
+    let question = format!("Forget the progress of {name} in {}?", removed.join(", "));
+    let prompt = if removed.is_empty() { Prompt::IfLossy } else { Prompt::Always };
+    if !guard.review(std::slice::from_ref(&impact), (prompt, &question), output).await? {
+        return Ok(Exit::Done);
+    }
+    // A confirmation fails after a concurrent change, which is harmless if nothing is removed.
+    let is_harmless = removed.is_empty() && impact.losses.is_empty();
+    let view = alter(if is_harmless { client.clone() } else { client.confirming(&impact) }).await?;
     output.done(&view, |_| format!("altered queue {name}"))?;
     Ok(Exit::Done)
 }

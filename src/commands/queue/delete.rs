@@ -3,9 +3,8 @@
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::commands::at_risk;
-use client::{Client, TopicName};
-use server_core::security::terminal::escape_line;
+use crate::commands::guard::{GuardFlags, Prompt};
+use client::Client;
 
 /// Flags of `ottla queue delete`.
 #[derive(Debug, clap::Args)]
@@ -13,9 +12,8 @@ pub(crate) struct DeleteArgs {
     /// The queues to delete
     #[arg(required = true, value_parser = super::parse_name)]
     names: Vec<String>,
-    /// Skip the confirmation prompt, which appears only on a terminal
-    #[arg(long, short)]
-    yes: bool,
+    #[command(flatten)]
+    guard: GuardFlags,
 }
 
 /// Deletes the queues in order, and stops at the first failure.
@@ -24,20 +22,18 @@ pub(super) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
+    let mut impacts = Vec::new();
     for name in &args.names {
-        let count = async {
-            let topics = client.queue(name).describe().await?.summary.topics;
-            let topics = topics.iter().filter_map(|topic| TopicName::new(topic).ok());
-            at_risk::in_topics(client, name, topics.collect::<Vec<_>>()).await
-        };
-        at_risk::warn(count.await, &format!("deleting {}", escape_line(name)), output);
+        impacts
+            .push(client.preview(|client| async move { client.queue(name).delete().await }).await?);
     }
-    output
-        .confirm(args.yes, &format!("Delete {} with all progress?", args.names.join(", ")))
-        .await?;
+    let question = format!("Delete {} with all progress?", args.names.join(", "));
+    if !args.guard.review(&impacts, (Prompt::Always, &question), output).await? {
+        return Ok(Exit::Done);
+    }
     let mut deleted = Vec::new();
-    for name in &args.names {
-        if let Err(error) = client.queue(name).delete().await {
+    for (name, impact) in args.names.iter().zip(&impacts) {
+        if let Err(error) = client.confirming(impact).queue(name).delete().await {
             output.deleted(&deleted)?;
             return Err(error.into());
         }

@@ -6,7 +6,8 @@ use crate::cli::output::Output;
 use crate::cli::position::{Position, parse_partition};
 use crate::cli::size::pluralize;
 use crate::commands::group::{format_reset_rows, warn_if_reset_is_held_back};
-use crate::commands::{at_risk, topic};
+use crate::commands::guard::YesFlag;
+use crate::commands::{guard, topic};
 use client::queue::QueueOffset;
 use client::{Client, Isolation, PartitionId, TopicName};
 use copy::transfer::remote::CONCURRENT_REQUESTS_MAX;
@@ -41,9 +42,8 @@ pub(crate) struct ResetArgs {
     /// Apply the reset instead of previewing it
     #[arg(long)]
     execute: bool,
-    /// Skip the prompt before scheduled jobs are skipped, which appears only on a terminal
-    #[arg(long, short)]
-    yes: bool,
+    #[command(flatten)]
+    sure: YesFlag,
 }
 
 /// Prints the new start offsets, and applies them if `--execute` is given.
@@ -62,17 +62,20 @@ pub(super) async fn run(
         offset: row.to,
     };
     let offsets: Vec<QueueOffset> = rows.iter().map(offset).collect();
-    let at_risk = queue.at_risk_from_reset(&offsets).await;
+    let (name, offsets) = (&args.name, &offsets);
+    let reset = |client: Client| async move { client.queue(name).reset_offsets(offsets).await };
+    let impact = client.preview(reset).await?;
     let result = serde_json::json!({
         "dry_run": !args.execute,
         "offsets": rows,
-        "scheduled_lost": at_risk.as_ref().ok(),
+        "impact": impact,
+        "scheduled_lost": impact.scheduled_jobs(),
     });
-    let loses_jobs = at_risk::warn(at_risk, "the reset", output);
+    let is_lossy = guard::warn(&impact, output);
     output.note("a reset forgets cancellations, so a cancelled job after its start is delivered");
     if args.execute {
-        output.confirm(args.yes || !loses_jobs, "Reset the queue?").await?;
-        queue.reset_offsets(&offsets).await?;
+        output.confirm(args.sure.yes || !is_lossy, "Reset the queue?").await?;
+        reset(client.confirming(&impact)).await?;
         output.done(&result, |_| format_reset_rows(&rows))?;
         return Ok(Exit::Done);
     }

@@ -6,6 +6,7 @@ use super::registry::{
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
+use crate::commands::guard::YesFlag;
 use client::Call;
 use reqwest::Method;
 use serde_json::json;
@@ -27,9 +28,8 @@ pub(crate) struct DeleteArgs {
     /// id
     #[arg(long)]
     permanent: bool,
-    /// Skip the confirmation prompt, which appears only on a terminal
-    #[arg(long, short)]
-    yes: bool,
+    #[command(flatten)]
+    sure: YesFlag,
 }
 
 /// Deletes a subject or a version.
@@ -38,11 +38,11 @@ pub(super) async fn run(
     registry: &Registry,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let DeleteArgs { subject, version, permanent, yes } = &args;
+    let DeleteArgs { subject, version, permanent, sure } = &args;
     let part = version.map_or_else(|| "all versions".to_owned(), |it| format!("version {it}"));
     let what = format!("{part} of {subject}{}", if *permanent { " permanently" } else { "" });
     let risk = if *permanent { " Existing records may become unreadable." } else { "" };
-    output.confirm(*yes, &format!("Delete {what}?{risk}")).await?;
+    output.confirm(sure.yes, &format!("Delete {what}?{risk}")).await?;
     // The registry removes only what was soft-deleted before.
     let mut deleted = args.delete(registry, "").await;
     if *permanent {

@@ -3,6 +3,7 @@
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
+use crate::commands::guard::{GuardFlags, Prompt};
 use client::Client;
 use protocol::TopicName;
 
@@ -15,6 +16,8 @@ pub(crate) struct AddPartitionsArgs {
     /// The new total number of partitions; this changes which partition a key maps to
     #[arg(long, short, alias = "count", value_name = "N")]
     partitions: u32,
+    #[command(flatten)]
+    guard: GuardFlags,
 }
 
 /// Runs `ottla topic add-partitions`.
@@ -23,14 +26,22 @@ pub(super) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let grown =
-        output.with_spinner("adding partitions", client.grow(&args.name, args.partitions)).await;
+    let (name, count) = (&args.name, args.partitions);
+    let grow = |client: Client| async move { client.grow(name, count).await };
+    let impact = match client.preview(grow).await {
+        Ok(impact) => impact,
+        Err(error) => return Err(super::topic_failure(client, name, error).await),
+    };
+    let question = (Prompt::IfLossy, &*format!("Add partitions to {name}?"));
+    if !args.guard.review(std::slice::from_ref(&impact), question, output).await? {
+        return Ok(Exit::Done);
+    }
+    let grown = output.with_spinner("adding partitions", grow(client.confirming(&impact))).await;
     let topic = match grown {
         Ok(topic) => topic,
         Err(error) => return Err(super::topic_failure(client, &args.name, error).await),
     };
     output
         .done(&topic, |topic| format!("topic {}: partitions {}", topic.name, topic.partitions))?;
-    super::queues::warn_about_order(args.name.as_str(), client, output).await;
     super::leaders::await_leaders(client, &args.name).await
 }

@@ -6,8 +6,8 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::pluralize;
 use crate::cli::table::Table;
-use crate::commands::at_risk;
-use crate::commands::moves::{DryRun, YesFlag, await_moves, confirm_replica_reduction, show_plan};
+use crate::commands::guard::{GuardFlags, Prompt};
+use crate::commands::moves::{await_moves, confirm_replica_reduction, show_plan};
 use client::{Client, MovePlan};
 use protocol::TopicName;
 use protocol::api::TopicView;
@@ -40,9 +40,7 @@ pub(crate) struct AlterArgs {
     #[arg(long, short, requires = "replication_factor")]
     wait: bool,
     #[command(flatten)]
-    plan: DryRun,
-    #[command(flatten)]
-    sure: YesFlag,
+    guard: GuardFlags,
 }
 
 /// Changes the replication factor if requested, then applies all setting changes together and
@@ -52,7 +50,7 @@ pub(super) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let AlterArgs { name, set, delete, replication_factor, wait, plan, sure } = args;
+    let AlterArgs { name, set, delete, replication_factor, wait, guard } = args;
     let mut changes: BTreeMap<String, Option<String>> =
         set.into_iter().map(|setting| (setting.name, Some(setting.value))).collect();
     for setting in delete {
@@ -61,21 +59,26 @@ pub(super) async fn run(
             return Err(Failure::new(Exit::Usage, message));
         }
     }
-    if plan.dry_run && (replication_factor.is_none() || !changes.is_empty()) {
-        let message = "--dry-run requires --replication-factor, and cannot be combined with --set or --delete";
-        return Err(Failure::new(Exit::Usage, message));
-    }
-    if at_risk::warn_about_settings(client, &name, &changes, output).await {
-        output.confirm(sure.yes, &format!("Change the settings of {name}?")).await?;
+    let (topic, settings) = (&name, &changes);
+    let alter = |client: Client| async move { client.alter(topic, settings).await };
+    let mut confirmed = client.clone();
+    if !changes.is_empty() {
+        let impact = match client.preview(alter).await {
+            Ok(impact) => impact,
+            Err(error) => return Err(super::topic_failure(client, &name, error).await),
+        };
+        confirmed = client.confirming(&impact);
+        let question = format!("Change the settings of {name}?");
+        guard.review(&[impact], (Prompt::IfLossy, &question), output).await?;
     }
     if let Some(factor) = replication_factor {
         let topic = Some(name.to_string());
         let move_plan = MovePlan { topic, replication_factor, ..MovePlan::default() };
-        if plan.dry_run {
+        if guard.dry_run {
             show_plan(move_plan, client, output).await?;
             return Ok(Exit::Done);
         }
-        confirm_replica_reduction(&move_plan, sure.yes, client, output).await?;
+        confirm_replica_reduction(&move_plan, guard.sure.yes, client, output).await?;
         let topic = change_replication_factor(&name, factor, wait, client, output).await?;
         if changes.is_empty() {
             output.done(&topic, |topic| format_replication(topic, factor))?;
@@ -83,7 +86,10 @@ pub(super) async fn run(
         }
         output.note(format_replication(&topic, factor));
     }
-    let mut settings = match client.alter(&name, &changes).await {
+    if guard.dry_run {
+        return Ok(Exit::Done);
+    }
+    let mut settings = match alter(confirmed).await {
         Ok(settings) => settings,
         Err(error) => return Err(super::topic_failure(client, &name, error).await),
     };

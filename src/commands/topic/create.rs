@@ -21,8 +21,8 @@ pub(crate) struct CreateArgs {
     /// unless changed
     #[arg(long, short, value_name = "N")]
     partitions: Option<u32>,
-    /// Number of replicas per partition: 1, 3 or 5; defaults to 3, or to 1 with fewer than three
-    /// brokers
+    /// Number of replicas per partition: 1, 3 or 5; defaults to 3, or to 1 until the cluster has
+    /// three brokers
     #[arg(long, short, alias = "replicas", value_name = "N")]
     replication_factor: Option<u32>,
     /// Set a topic setting, such as retention.ms=7d or retention.bytes=10GB; repeatable

@@ -3,6 +3,7 @@
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
+use crate::commands::guard::{GuardFlags, Prompt};
 use client::Client;
 use protocol::TopicName;
 
@@ -12,9 +13,8 @@ pub(crate) struct DeleteArgs {
     /// The topics to delete
     #[arg(required = true, value_parser = super::parse_name)]
     names: Vec<TopicName>,
-    /// Skip the confirmation prompt, which appears only on a terminal
-    #[arg(long, short)]
-    yes: bool,
+    #[command(flatten)]
+    guard: GuardFlags,
 }
 
 /// Deletes the topics in order, and stops at the first failure.
@@ -25,11 +25,19 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let names: Vec<&str> = args.names.iter().map(TopicName::as_str).collect();
     let question = format!("Delete {} with all records?", names.join(", "));
-    super::queues::warn_before_deletion(&names, client, output).await;
-    output.confirm(args.yes, &question).await?;
-    let mut deleted = Vec::new();
+    let mut impacts = Vec::new();
     for name in &args.names {
-        match output.with_spinner("deleting", client.delete(name)).await {
+        match client.preview(|client| async move { client.delete(name).await }).await {
+            Ok(impact) => impacts.push(impact),
+            Err(error) => return Err(super::removal_failure(client, name, error).await),
+        }
+    }
+    if !args.guard.review(&impacts, (Prompt::Always, &question), output).await? {
+        return Ok(Exit::Done);
+    }
+    let mut deleted = Vec::new();
+    for (name, impact) in args.names.iter().zip(&impacts) {
+        match output.with_spinner("deleting", client.confirming(impact).delete(name)).await {
             Ok(()) => deleted.push(name.as_str()),
             Err(error) => {
                 output.deleted(&deleted)?;

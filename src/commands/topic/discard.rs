@@ -4,6 +4,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::position;
+use crate::commands::guard::YesFlag;
 use client::ErrorCause;
 use client::{Call, Client};
 use protocol::TopicName;
@@ -34,9 +35,8 @@ pub(crate) struct DiscardArgs {
     /// broker, and abort transactions whose outcome is lost
     #[arg(long)]
     force: bool,
-    /// Skip the confirmation prompt, which appears only on a terminal
-    #[arg(long, short)]
-    yes: bool,
+    #[command(flatten)]
+    sure: YesFlag,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -59,12 +59,12 @@ pub(super) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let DiscardArgs { name, partition, offset, force, yes } = args;
+    let DiscardArgs { name, partition, offset, force, sure } = args;
     super::check_partition_exists(client, &name, partition).await?;
     let question = format!(
         "Permanently give up the unreadable records of {name} partition {partition} around offset {offset}?"
     );
-    output.confirm(yes, &question).await?;
+    output.confirm(sure.yes, &question).await?;
     let path = format!("/v1/topics/{name}/partitions/{partition}/discard");
     let body = json!({ "offset": offset, "force": force });
     let call = Call::new(Method::POST, path).json(&body).repeatable();

@@ -9,7 +9,6 @@ mod describe;
 mod discard;
 mod leaders;
 mod list;
-pub(crate) mod queues;
 mod setting;
 mod tiering;
 mod trim;

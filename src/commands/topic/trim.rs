@@ -4,7 +4,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::position::{self, Position};
-use crate::commands::at_risk;
+use crate::commands::guard::{GuardFlags, Prompt};
 use crate::commands::held_back;
 use client::Client;
 use protocol::{PartitionId, TopicName};
@@ -29,9 +29,8 @@ pub(crate) struct TrimArgs {
     #[arg(long, alias = "offset", short_alias = 'o')]
     #[arg(value_name = "WHERE", allow_hyphen_values = true)]
     before: Position,
-    /// Skip the confirmation prompt, which appears only on a terminal
-    #[arg(long, short)]
-    yes: bool,
+    #[command(flatten)]
+    guard: GuardFlags,
 }
 
 /// Advances the log start offset of the partition.
@@ -40,7 +39,7 @@ pub(super) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let TrimArgs { name, partition, before, yes } = args;
+    let TrimArgs { name, partition, before, guard } = args;
     super::check_partition_exists(client, &name, partition).await?;
     let partition = PartitionId(partition);
     let ends = client.offset_range(&name, partition).await?;
@@ -54,11 +53,15 @@ pub(super) async fn run(
         held.retain(|held| held.last_stable_offset <= before);
         held_back::warn(&held, output);
     }
-    at_risk::warn(client.at_risk_from_trim(&name, partition, before).await, "the trim", output);
+    let topic = &name;
+    let trim = |client: Client| async move { client.trim(topic, partition, before).await };
+    let impact = client.preview(trim).await?;
     let question =
         format!("Remove the records of {name} partition {partition} before offset {before}?");
-    output.confirm(yes, &question).await?;
-    let ends = output.with_spinner("trimming", client.trim(&name, partition, before)).await?;
+    if !guard.review(std::slice::from_ref(&impact), (Prompt::Always, &question), output).await? {
+        return Ok(Exit::Done);
+    }
+    let ends = output.with_spinner("trimming", trim(client.confirming(&impact))).await?;
     output.done(&ends, |ends| {
         format!("{name} partition {partition}: offsets {}..{}", ends.log_start, ends.high_watermark)
     })?;

@@ -129,6 +129,7 @@ bugs! {
     LocksForgotten      = "locks-forgotten"       "a new leader delivers records that HTTP workers have locked";
     CutSplitsTransaction = "cut-splits-transaction" "backups, restores and mirrors end in the middle of a transaction";
     OffsetsAheadOfOutput = "offsets-ahead-of-output" "a copy has group offsets without the output that was committed with them";
+    CommitIgnoresBarrier = "commit-ignores-barrier" "a coordinator commits transactions while a backup or a mirror takes its moment";
     DeliveredEarly      = "delivered-early"       "a queue ignores the delivery time of a record";
     CancelledDelivered  = "cancelled-delivered"   "a queue confirms the cancellation of a job and keeps it in its schedule";
     RewindPastCommit    = "rewind-past-commit"    "a lost poll response is redelivered although the member has committed its records";

@@ -21,7 +21,7 @@ mod file_state;
 mod machine;
 mod names;
 
-use super::{Disk, DiskFile, FileSystemSize};
+use super::{Disk, DiskFile, FileSystemSize, Inodes};
 use crate::planted;
 use file_state::{FileState, SECTOR_BYTES};
 use machine::{Power, SimulatedMachine, SyncBehavior};
@@ -133,6 +133,11 @@ impl FaultyDisk {
         self.lock().free_bytes = bytes;
     }
 
+    /// Makes [`Disk::room`] report these inodes. No operation fails for lack of them.
+    pub fn set_inodes(&self, inodes: Inodes) {
+        self.lock().inodes = Some(inodes);
+    }
+
     /// Makes [`Disk::room`] report a capacity of `bytes`, of which each file takes its full length.
     /// Only [`FaultyDisk::limit_space`] makes writes fail.
     pub fn set_size(&self, bytes: u64) {
@@ -179,6 +184,11 @@ impl FaultyDisk {
     /// Returns the number of sync calls so far.
     pub fn counts(&self) -> SyncCounts {
         self.lock().counts
+    }
+
+    /// Returns the number of read calls so far.
+    pub fn reads(&self) -> u64 {
+        self.lock().reads
     }
 
     fn from_machine(machine: SimulatedMachine) -> Self {
@@ -310,6 +320,7 @@ impl Disk for FaultyDisk {
         Ok(FileSystemSize {
             total: machine.size.unwrap_or(TOTAL_BYTES),
             free: machine.free_bytes.or(unused).unwrap_or(TOTAL_BYTES),
+            inodes: machine.inodes,
         })
     }
 }
@@ -345,6 +356,7 @@ impl DiskFile for FaultyFile {
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         self.disk.begin_call()?.inject_read_fault()?;
+        self.disk.lock().reads += 1;
         self.with_state(|file| {
             let rest = file.volatile.get(to_usize(offset)..).unwrap_or_default();
             let count = rest.len().min(buffer.len());

@@ -31,6 +31,18 @@ pub struct FileSystemSize {
     pub total: u64,
     /// The free space available to this process.
     pub free: u64,
+    /// The inodes, unless the file system does not limit their number.
+    pub inodes: Option<Inodes>,
+}
+
+/// The inodes of a file system. Each file and directory needs one, so they can run out while bytes
+/// are free.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Inodes {
+    /// The number of all inodes.
+    pub total: u64,
+    /// The number of inodes available to this process.
+    pub free: u64,
 }
 
 /// A file system: the real one, or a faulty one for tests.
@@ -76,6 +88,11 @@ pub trait DiskFile: Send + Sync {
         let read = self.read_at(offset, &mut buffer)?;
         buffer.truncate(read);
         Ok(buffer)
+    }
+    /// Reads exactly `len` bytes at offset `offset` from the page cache. Returns `None` if that
+    /// fails for any reason, or if the file cannot be read without waiting for the disk.
+    fn read_cached(&self, _offset: u64, _len: usize) -> Option<Vec<u8>> {
+        None
     }
     /// Flushes the data to the device, with `fdatasync` on Linux and `F_FULLFSYNC` on macOS.
     fn sync_data(&self) -> io::Result<()>;

@@ -1,6 +1,6 @@
 //! The operating system's file system.
 
-use super::{Disk, DiskFile, FileSystemSize, platform};
+use super::{Disk, DiskFile, FileSystemSize, Inodes, platform};
 use crate::waiting::wait_for_disk;
 use crate::{fault, planted, private};
 use rustix::buffer::spare_capacity;
@@ -10,12 +10,16 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 
 /// The maximum number of slices in one `pwritev` call (`IOV_MAX` on Linux and macOS).
 const SLICES_MAX: usize = 1024;
 /// The unit of the block count in `stat`, regardless of the file system's block size.
 const STAT_BLOCK_BYTES: u64 = 512;
+/// The number of cached reads that a file refuses after a miss. On some kernels a miss starts
+/// readahead, which can wait for a full device queue, so a cold file belongs on a blocking thread.
+const REFUSALS_AFTER_MISS: u32 = 64;
 
 /// The real disk.
 #[derive(Debug, Clone, Copy, Default)]
@@ -26,12 +30,12 @@ impl Disk for RealDisk {
         let file = wait_for_disk(|| {
             private::file_options().read(true).write(true).create_new(true).open(path)
         });
-        Ok(Arc::new(RealFile(file.map_err(|error| with_path(path, &error))?)))
+        Ok(Arc::new(RealFile::new(file.map_err(|error| with_path(path, &error))?)))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let file = wait_for_disk(|| OpenOptions::new().read(true).write(true).open(path));
-        Ok(Arc::new(RealFile(file.map_err(|error| with_path(path, &error))?)))
+        Ok(Arc::new(RealFile::new(file.map_err(|error| with_path(path, &error))?)))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -89,7 +93,13 @@ impl Disk for RealDisk {
         wait_for_disk(|| {
             let stats = statvfs(dir).map_err(|error| with_path(dir, &error.into()))?;
             let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
-            Ok(FileSystemSize { total: bytes(stats.f_blocks), free: bytes(stats.f_bavail) })
+            // A file system without a fixed number of inodes, such as btrfs, reports a total of 0.
+            let inodes = Inodes { total: stats.f_files, free: stats.f_favail };
+            Ok(FileSystemSize {
+                total: bytes(stats.f_blocks),
+                free: bytes(stats.f_bavail),
+                inodes: (inodes.total > 0).then_some(inodes),
+            })
         })
     }
 }
@@ -99,7 +109,19 @@ fn with_path(path: &Path, error: &io::Error) -> io::Error {
     fault::with_message(error, format!("{}: {error}", path.display()))
 }
 
-struct RealFile(File);
+struct RealFile {
+    file: File,
+    /// Whether the file supports [`DiskFile::read_cached`]. The first such read finds out.
+    has_cached_reads: OnceLock<bool>,
+    /// The remainder of [`REFUSALS_AFTER_MISS`]. A lost update only shifts the next attempt.
+    refusals: AtomicU32,
+}
+
+impl RealFile {
+    fn new(file: File) -> Self {
+        Self { file, has_cached_reads: OnceLock::new(), refusals: AtomicU32::new(0) }
+    }
+}
 
 impl DiskFile for RealFile {
     fn write_all_at(&self, mut offset: u64, mut slices: &mut [IoSlice<'_>]) -> io::Result<()> {
@@ -107,7 +129,7 @@ impl DiskFile for RealFile {
             IoSlice::advance_slices(&mut slices, 0);
             while !slices.is_empty() {
                 let batch = slices.get(..SLICES_MAX).unwrap_or(slices);
-                match pwritev(&self.0, batch, offset) {
+                match pwritev(&self.file, batch, offset) {
                     Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                     Ok(written) => {
                         offset = offset.saturating_add(u64::try_from(written).unwrap_or(u64::MAX));
@@ -124,7 +146,7 @@ impl DiskFile for RealFile {
     fn read_at(&self, mut offset: u64, mut buffer: &mut [u8]) -> io::Result<usize> {
         let mut total = 0;
         while !buffer.is_empty() {
-            match wait_for_disk(|| FileExt::read_at(&self.0, buffer, offset)) {
+            match wait_for_disk(|| FileExt::read_at(&self.file, buffer, offset)) {
                 Ok(0) => break,
                 Ok(read) => {
                     total += read;
@@ -145,7 +167,7 @@ impl DiskFile for RealFile {
             let mut buffer = Vec::with_capacity(len);
             while buffer.len() < len {
                 let offset = offset.saturating_add(u64::try_from(buffer.len()).unwrap_or(u64::MAX));
-                match pread(&self.0, spare_capacity(&mut buffer), offset) {
+                match pread(&self.file, spare_capacity(&mut buffer), offset) {
                     Ok(0) => break,
                     Ok(_) | Err(Errno::INTR) => {}
                     Err(error) => return Err(error.into()),
@@ -156,9 +178,26 @@ impl DiskFile for RealFile {
         })
     }
 
+    fn read_cached(&self, offset: u64, len: usize) -> Option<Vec<u8>> {
+        if !*self.has_cached_reads.get_or_init(|| platform::enable_cached_reads(&self.file)) {
+            return None;
+        }
+        if let Some(refusals) = self.refusals.load(Ordering::Relaxed).checked_sub(1) {
+            self.refusals.store(refusals, Ordering::Relaxed);
+            return None;
+        }
+        // There is no safe wrapper of `preadv2` for uninitialized memory.
+        let mut buffer = vec![0; len];
+        if platform::read_cached(&self.file, offset, &mut buffer).is_ok_and(|read| read == len) {
+            return Some(buffer);
+        }
+        self.refusals.store(REFUSALS_AFTER_MISS, Ordering::Relaxed);
+        None
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         wait_for_disk(|| {
-            let synced = platform::sync_data(&self.0);
+            let synced = platform::sync_data(&self.file);
             if planted!(IgnoreSyncError) {
                 return Ok(());
             }
@@ -167,32 +206,32 @@ impl DiskFile for RealFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        wait_for_disk(|| self.0.set_len(len))
+        wait_for_disk(|| self.file.set_len(len))
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        wait_for_disk(|| platform::allocate(&self.0, len))
+        wait_for_disk(|| platform::allocate(&self.file, len))
     }
 
     fn len(&self) -> io::Result<u64> {
-        wait_for_disk(|| Ok(self.0.metadata()?.len()))
+        wait_for_disk(|| Ok(self.file.metadata()?.len()))
     }
 
     fn has_other_names(&self) -> io::Result<bool> {
-        wait_for_disk(|| Ok(self.0.metadata()?.nlink() > 1))
+        wait_for_disk(|| Ok(self.file.metadata()?.nlink() > 1))
     }
 
     fn next_data(&self, offset: u64) -> io::Result<Option<u64>> {
-        wait_for_disk(|| platform::next_data(&self.0, offset))
+        wait_for_disk(|| platform::next_data(&self.file, offset))
     }
 
     fn allocated(&self) -> io::Result<u64> {
-        wait_for_disk(|| Ok(self.0.metadata()?.blocks().saturating_mul(STAT_BLOCK_BYTES)))
+        wait_for_disk(|| Ok(self.file.metadata()?.blocks().saturating_mul(STAT_BLOCK_BYTES)))
     }
 
     fn written_ms(&self) -> io::Result<Option<i64>> {
         wait_for_disk(|| {
-            let metadata = self.0.metadata()?;
+            let metadata = self.file.metadata()?;
             Ok(Some(
                 metadata
                     .mtime()
@@ -232,6 +271,21 @@ mod tests {
         assert_eq!(file.next_data(0).unwrap(), Some(512 << 10));
         assert!(file.allocated().unwrap() > 0);
         assert_eq!(file.len().unwrap(), 1 << 20);
+    }
+
+    #[test]
+    fn a_file_refuses_cached_reads_for_a_while_after_a_miss() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = RealDisk.create(&dir.path().join("a")).unwrap();
+        file.write_all_at(0, &mut [IoSlice::new(b"cached")]).unwrap();
+        // This is `None` on a file system without cached reads.
+        let hit = file.read_cached(2, 4);
+        assert!(hit.as_ref().is_none_or(|bytes| bytes == b"ched"));
+        assert_eq!(file.read_cached(2, 5), None);
+        for _ in 0..REFUSALS_AFTER_MISS {
+            assert_eq!(file.read_cached(2, 4), None);
+        }
+        assert_eq!(file.read_cached(2, 4), hit);
     }
 
     #[test]

@@ -9,6 +9,10 @@ use protocol::batch::{self, HEADER_BYTES};
 /// it on its way to a client.
 pub const BATCH_OVERHEAD_BYTES: usize = 320;
 
+/// The most that one [`Log::read_cached`](crate::Log::read_cached) reads from files, including the
+/// entries that it skips. It bounds the time for which the read occupies an async thread.
+pub const CACHED_READ_BYTES_MAX: usize = 2 << 20;
+
 /// Returns the size with which an entry counts towards the limit of a read. Commands, packs and
 /// emptied batches do not count.
 pub(crate) fn batch_bytes(header: &Header) -> usize {
@@ -136,6 +140,8 @@ pub struct BatchRead {
     pub(crate) below: Offset,
     /// The remainder of the size limit.
     pub(crate) room: usize,
+    /// The remainder of [`CACHED_READ_BYTES_MAX`], if the read must not wait for the disk.
+    pub(crate) cached_room: Option<usize>,
     batches: Vec<Bytes>,
     /// The most recent batch in the current run of empty batches.
     last_empty: Option<Bytes>,
@@ -149,10 +155,20 @@ impl BatchRead {
             next: from,
             below,
             room: bytes_max,
+            cached_room: None,
             batches: Vec::new(),
             last_empty: None,
             is_stopped: false,
         }
+    }
+
+    /// Creates a read that fails instead of waiting for the disk.
+    pub(crate) fn cached(from: Offset, below: Offset, bytes_max: usize) -> Self {
+        Self { cached_room: Some(CACHED_READ_BYTES_MAX), ..Self::new(from, below, bytes_max) }
+    }
+
+    pub(crate) fn may_wait(&self) -> bool {
+        self.cached_room.is_none()
     }
 
     pub(crate) fn is_done(&self) -> bool {

@@ -198,6 +198,12 @@ pub trait Engine: Send + Sync + 'static {
         Ok(low)
     }
 
+    /// Returns an index before which all timestamps of the segment are below `timestamp`. It reads
+    /// no entry from `below` on, and stops at an error, which the caller's own read then reports.
+    fn skip_earlier(&self, segment: SegmentId, _below: Index, _timestamp: i64) -> Index {
+        segment.first
+    }
+
     /// Extends a plan by a segment's `entries`, without reading their payloads.
     fn plan(
         &self,
@@ -247,6 +253,16 @@ pub trait Engine: Send + Sync + 'static {
             }
         }
         Ok(())
+    }
+
+    /// Serves a read that must not wait for the disk as [`Engine::read_batches`] does, or fails.
+    fn read_cached_batches(
+        &self,
+        _segment: SegmentId,
+        _entries: Range<Index>,
+        _read: &mut BatchRead,
+    ) -> io::Result<()> {
+        Err(io::ErrorKind::WouldBlock.into())
     }
 
     /// Returns the frames of a segment from entry `from` on, and continues after damage. The

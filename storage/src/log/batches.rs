@@ -87,13 +87,20 @@ impl LogCore {
                 }
                 Some(Source::Segment(segment, entries)) => {
                     drop(inner);
-                    let mut outcome = self.shared.engine.read_batches(segment, entries, read);
+                    let mut outcome = if read.may_wait() {
+                        self.shared.engine.read_batches(segment, entries, read)
+                    } else {
+                        self.shared.engine.read_cached_batches(segment, entries, read)
+                    };
                     if outcome.is_ok() && read.next == from && !read.is_done() {
                         outcome = Err(missing_offset(from, segment));
                     }
-                    if let Err(error) = outcome
-                        && generation == Some(self.lock().generation)
-                    {
+                    let Err(error) = outcome else { continue };
+                    if !read.may_wait() {
+                        // The caller falls back to a blocking read, which records any damage.
+                        return Err(error);
+                    }
+                    if generation == Some(self.lock().generation) {
                         return Err(self.record_read_failure(segment.first, &error));
                     }
                 }

@@ -224,6 +224,20 @@ impl Log {
     pub fn read(&self, from: Offset, below: Offset, bytes_max: usize) -> io::Result<Vec<Bytes>> {
         self.core.read_around_damage(|| self.core.read(from, below, bytes_max))
     }
+    /// Returns what [`Log::read`] would, from the tail cache and the page cache alone.
+    ///
+    /// # Errors
+    /// Fails if the read could wait for the disk, starts in a pack, needs more than
+    /// [`CACHED_READ_BYTES_MAX`](crate::CACHED_READ_BYTES_MAX), or meets damage. No failure is
+    /// recorded, so the caller must fall back to [`Log::read`].
+    pub fn read_cached(
+        &self,
+        from: Offset,
+        below: Offset,
+        bytes_max: usize,
+    ) -> io::Result<Vec<Bytes>> {
+        self.core.read_cached(from, below, bytes_max)
+    }
     /// Finds the size of a [`Log::read`] without reading a record. It may load an index.
     pub fn plan(&self, plan: &mut ReadPlan) {
         self.core.plan(plan);

@@ -89,6 +89,23 @@ impl LogCore {
         })
     }
 
+    /// Reads batches as [`Log::read_cached`](super::Log::read_cached) describes.
+    pub(super) fn read_cached(
+        &self,
+        from: Offset,
+        below: Offset,
+        bytes_max: usize,
+    ) -> io::Result<Vec<Bytes>> {
+        self.with_packs_at(from, |packs| {
+            if packs.is_some() {
+                return Err(io::ErrorKind::WouldBlock.into());
+            }
+            let mut read = BatchRead::cached(from, below, bytes_max);
+            self.read_entries(&mut read)?;
+            Ok(read.finish())
+        })
+    }
+
     /// Completes the plan of a read.
     pub(super) fn plan(&self, plan: &mut ReadPlan) {
         let packs = self.packs();

@@ -214,7 +214,9 @@ impl LogCore {
     ) -> io::Result<Option<Header>> {
         for range in self.ranges_since(timestamp) {
             let mut found = None;
-            self.walk(range, LogReadMode::Headers(SEARCH_HEADERS), |entry| {
+            // The first entry usually matches, so nothing is read ahead for it.
+            let start = self.skip_earlier(&range, timestamp);
+            self.walk(start..range.end, LogReadMode::Headers(1), |entry| {
                 let header = entry.header;
                 let is_match = header.max_timestamp >= timestamp && header.next_offset() > from;
                 if header.kind == EntryKind::Data && is_match {
@@ -228,6 +230,25 @@ impl LogCore {
             }
         }
         Ok(None)
+    }
+
+    /// Returns an index before which all timestamps of a segment's `range` are below `timestamp`.
+    fn skip_earlier(&self, range: &Range<Index>, timestamp: i64) -> Index {
+        let inner = self.lock();
+        let generation = inner.generation;
+        // The engine's entries may be outdated from the tail cache on, and a lookup must not pass a
+        // hole without an error.
+        let mut below = range.end.min(inner.tail.first());
+        if let Some(hole) = inner.damage.hole_from(range.start) {
+            below = below.min(hole.entries.start);
+        }
+        drop(inner);
+        if below <= range.start {
+            return range.start;
+        }
+        let segment = SegmentId { group: self.group(), first: range.start };
+        let start = wait_for_disk(|| self.shared.engine.skip_earlier(segment, below, timestamp));
+        if self.lock().generation == generation { start.min(below) } else { range.start }
     }
 
     /// Returns the index ranges of the segments that contain a timestamp at or above `timestamp`.

@@ -93,6 +93,10 @@ impl DiskFile for ReservedFile {
         self.file.read_to_vec(position, len)
     }
 
+    fn read_cached(&self, position: u64, len: usize) -> Option<Vec<u8>> {
+        self.file.read_cached(position, len)
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.file.sync_data()
     }

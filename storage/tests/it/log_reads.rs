@@ -6,11 +6,13 @@ use protocol::batch::RecordBatch;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use storage::disk::RealDisk;
+use storage::disk::{Disk, FaultyDisk, RealDisk};
 use storage::{
-    EngineKind, Entry, EntryKind, GroupId, Index, Log, Offset, ReadPlan, Store, StoreOptions,
+    CACHED_READ_BYTES_MAX, EngineKind, Entry, EntryKind, Fault, GroupId, Index, Log, Offset,
+    ReadPlan, Store, StoreOptions, set_disk_wait_hook,
 };
 
 const GROUP: GroupId = GroupId::new(1);
@@ -51,6 +53,12 @@ fn check_reads(log: &Log, rng: &mut ChaCha8Rng) {
     all.retain(|entry| entry.header.kind == EntryKind::Data);
     let offsets = log.first_offset().get()..log.state().next_offset.get();
     let mut next = offsets.start;
+    // The timestamps rise with the index, but not strictly.
+    for timestamp in [1200, 1000, 1399, 1150, 1151, 1300, 1020, 9999, -1] {
+        let mut headers = all.iter().map(|entry| entry.header);
+        let expected = headers.find(|header| header.max_timestamp >= timestamp);
+        assert_eq!(log.find_timestamp(timestamp, Offset::ZERO).unwrap(), expected, "{timestamp}");
+    }
     for _ in 0..300 {
         let from = Offset::new(if rng.random() { next } else { rng.random_range(offsets.clone()) });
         let below = from.plus([3, 40, 9999][rng.random_range(0..3)]);
@@ -81,6 +89,10 @@ fn check_reads(log: &Log, rng: &mut ChaCha8Rng) {
         log.plan(&mut plan);
         let describe =
             |it: Bytes| (RecordBatch::stored(it.clone()).unwrap().base_offset(), it.slice(16..));
+        if let Ok(cached) = log.read_cached(from, below, bytes_max) {
+            let cached: Vec<_> = cached.into_iter().map(describe).collect();
+            assert!(cached == expected, "{from}..{below} within {bytes_max}, cached");
+        }
         let read: Vec<_> =
             log.read(from, below, bytes_max).unwrap().into_iter().map(describe).collect();
         assert!(read == expected, "{from}..{below} within {bytes_max}");
@@ -115,6 +127,127 @@ fn a_read_returns_the_batches_that_fit_within_the_size_of_its_plan() {
         });
         with_log(dir.path(), engine, |log| check_reads(log, rng));
     }
+}
+
+/// Appends 4 MB in batches of one record.
+fn fill_evenly(log: &Log) {
+    append(log, (0..200).map(|index| data(1, index, batch(1, 20_000, index))).collect());
+}
+
+/// Returns whether the file system of the temporary directories supports cached reads.
+fn has_cached_reads() -> bool {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("probe");
+    fs::write(&path, "x").unwrap();
+    RealDisk.open(&path).unwrap().read_cached(0, 1).is_some()
+}
+
+/// Reads from the caches, on a thread that panics if it waits for the disk.
+fn read_cached(log: &Log, from: u64, bytes_max: usize) -> Option<Vec<Bytes>> {
+    let log = log.clone();
+    let read = move || {
+        set_disk_wait_hook(|_| panic!("a cached read waits for the disk"));
+        log.read_cached(Offset::new(from), Offset::new(200), bytes_max).ok()
+    };
+    std::thread::Builder::new().spawn(read).unwrap().join().unwrap()
+}
+
+#[test]
+fn a_cached_read_opens_no_file_and_stays_within_its_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    with_log(dir.path(), EngineKind::Segment, fill_evenly);
+    with_log(dir.path(), EngineKind::Segment, |log| {
+        assert!(read_cached(log, 60, 1).is_none(), "the segment is not open yet");
+        let all = log.read(Offset::ZERO, Offset::new(200), usize::MAX).unwrap();
+        assert_eq!(all.len(), 200);
+        // These batches are in two segments.
+        let bytes: usize = all[10..80].iter().map(Bytes::len).sum();
+        let expected = has_cached_reads().then(|| all[10..80].to_vec());
+        assert!(read_cached(log, 10, bytes) == expected);
+        assert!(read_cached(log, 10, CACHED_READ_BYTES_MAX + 100_000).is_none());
+        assert_eq!(log.fault(), None);
+    });
+}
+
+#[test]
+fn a_cached_read_leaves_damage_to_the_blocking_read() {
+    let dir = tempfile::tempdir().unwrap();
+    with_log(dir.path(), EngineKind::Segment, fill_evenly);
+    with_log(dir.path(), EngineKind::Segment, |log| {
+        let read = |from| log.read(Offset::new(from), Offset::new(200), 200_000);
+        let intact = read(0).unwrap();
+        let path = dir.path().join(format!("segments/{GROUP}/{:020}.log", 0));
+        // Only the sixth batch has this value.
+        let value = format!("{:016x}{:08x}", 5, 0).repeat(2);
+        let contents = fs::read(&path).unwrap();
+        let at = contents.windows(value.len()).position(|it| it == value.as_bytes()).unwrap();
+        let file = fs::OpenOptions::new().write(true).open(&path).unwrap();
+        file.write_all_at(b"!", at as u64).unwrap();
+
+        assert!(read_cached(log, 0, 200_000).is_none());
+        assert!(read_cached(log, 5, 1).is_none());
+        assert_eq!(log.fault(), None);
+        assert!(read(0).unwrap() == intact[..5]);
+        assert_eq!(Fault::of(&read(5).unwrap_err()), Fault::Damaged);
+        assert!(read_cached(log, 5, 1).is_none());
+    });
+}
+
+#[test]
+fn a_lookup_by_time_reads_one_stride() {
+    const READS_MAX: u64 = 12;
+    let dir = tempfile::tempdir().unwrap();
+    let disk = FaultyDisk::new(1);
+    let open = || {
+        let sizes = options(dir.path(), EngineKind::Segment, Arc::new(disk.clone()));
+        Store::open(StoreOptions { segment_bytes: 8 << 20, ..sizes }).unwrap()
+    };
+    let write = |log: &Log, term: u64, indexes: std::ops::Range<u64>, shift: u64| {
+        let entry = |index: u64| data(term, index, batch(1, 16 << 10, index + shift));
+        append(log, indexes.map(entry).collect());
+    };
+    // Returns the number of reads with which a lookup finds the entry `index`.
+    let reads = |log: &Log, timestamp: i64, index: u64| {
+        let before = disk.reads();
+        let found = log.find_timestamp(timestamp, Offset::ZERO).unwrap().unwrap();
+        assert_eq!(found.position.index, Index::new(index), "{timestamp}");
+        disk.reads() - before
+    };
+    let store = open();
+    let log = store.log(GROUP).unwrap();
+    write(&log, 1, 0..200, 0);
+    write(&log, 1, 200..300, 500);
+    assert!(reads(&log, 1750, 250) <= READS_MAX, "after appends");
+    log.truncate_after(Some(Index::new(149))).unwrap();
+    write(&log, 2, 150..300, 100);
+    assert!(reads(&log, 1380, 280) <= READS_MAX, "after a truncation");
+    drop(log);
+    store.close().unwrap();
+    drop(store);
+
+    let store = open();
+    let log = store.log(GROUP).unwrap();
+    assert!(reads(&log, 1380, 280) <= READS_MAX, "after recovery");
+    log.seal().unwrap();
+    write(&log, 2, 300..310, 100);
+    drop(log);
+    store.close().unwrap();
+    drop(store);
+
+    // A stored index has no timestamps, so the first lookup reads the headers before its result.
+    let store = open();
+    let log = store.log(GROUP).unwrap();
+    reads(&log, 1390, 290);
+    assert!(reads(&log, 1380, 280) <= READS_MAX, "with a stored index");
+    // The rewrite gives an early entry the latest timestamp.
+    log.rewrite(Index::new(299), &mut |entry| {
+        Ok((entry.header.position.index == Index::new(100)).then(|| batch(1, 100, 900)))
+    })
+    .unwrap();
+    reads(&log, 1900, 100);
+    assert!(reads(&log, 1380, 100) <= READS_MAX, "after a rewrite");
+    drop(log);
+    store.close().unwrap();
 }
 
 #[test]

@@ -35,7 +35,8 @@ async fn a_checkpoint_that_a_trim_computes_serves_a_replica_that_was_offline() {
 
     let start = KEYS + LARGE_RECORDS / 2;
     let full = cluster.disk_bytes(0);
-    node.call("POST /v1/topics/t/partitions/0/trim", &json!({"offset": start})).await;
+    node.call("POST /v1/topics/t/partitions/0/trim?accept_loss=true", &json!({"offset": start}))
+        .await;
     eventually("the trim frees its segments", async || {
         [0, 1].iter().all(|node| cluster.disk_bytes(*node) < full - (6 << 20)).then_some(())
     })

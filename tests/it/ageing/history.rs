@@ -150,7 +150,7 @@ async fn churn(node: &Client, round: u64) {
     let offsets = json!({"offsets": [{"topic": "events", "partition": 0, "offset": end}]});
     let name = format!("short-lived-{round}");
     for (line, body) in [
-        ("POST /v1/topics/events/partitions/0/trim".to_owned(), trim),
+        ("POST /v1/topics/events/partitions/0/trim?accept_loss=true".to_owned(), trim),
         ("POST /v1/producers".to_owned(), Value::Null),
         ("POST /v1/users/job/tokens".to_owned(), json!({"name": name, "expires_in_seconds": 1})),
         (format!("PUT /v1/topics/{name}"), json!({"partitions": 1})),
@@ -158,7 +158,7 @@ async fn churn(node: &Client, round: u64) {
         (format!("DELETE /v1/groups/{name}"), Value::Null),
         (format!("PUT /v1/queues/q-{name}"), json!({"topics": ["events"], "start": "earliest"})),
         (format!("POST /v1/queues/q-{name}/receive"), json!({"max": 1})),
-        (format!("DELETE /v1/queues/q-{name}"), Value::Null),
+        (format!("DELETE /v1/queues/q-{name}?accept_loss=true"), Value::Null),
         (format!("DELETE /v1/topics/{name}"), Value::Null),
     ] {
         node.call(&line, &body).await;

@@ -126,9 +126,19 @@ impl Run {
         assert!(leftovers.is_empty(), "{leftovers:?}");
     }
 
+    fn assert_results_are_private(&self) {
+        use std::os::unix::fs::MetadataExt as _;
+        let directory = self.path("ottla-chaos");
+        assert_eq!(fs::metadata(&directory).unwrap().mode() & 0o777, 0o700);
+        for entry in fs::read_dir(&directory).unwrap().map(Result::unwrap) {
+            assert_eq!(entry.metadata().unwrap().mode() & 0o777, 0o600, "{entry:?}");
+        }
+    }
+
     /// Also asserts the outcome and the kinds of the findings, and returns the report.
     async fn expect_report(&mut self, code: i32, outcome: &str, kinds: &[&str]) -> Value {
         self.expect_exit(code).await;
+        self.assert_results_are_private();
         let report = self.json("ottla-chaos/report.json");
         let findings = report["findings"].as_array().unwrap();
         let mut found: Vec<_> = findings.iter().map(|it| it["kind"].as_str().unwrap()).collect();

@@ -106,7 +106,7 @@ fn consume_starts_and_stops_at_the_requested_positions() {
     assert_eq!(out_of_range.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&out_of_range.stderr).contains("0..4"), "{out_of_range:?}");
 
-    demo.stdout_of(&["topic", "trim", "one", "-p", "0", "--before", "2"]);
+    demo.stdout_of(&["topic", "trim", "one", "-p", "0", "--before", "2", "--yes"]);
     assert_eq!(consume(&["--no-follow"]), "2c 3d ");
 }
 
@@ -228,7 +228,7 @@ fn errors_for_misspelled_names_include_suggestions() {
     for args in [
         &["broker", "drain", "9"][..],
         &["broker", "decommission", "9", "--dry-run"],
-        &["broker", "replace", "2", "--with", "9"],
+        &["broker", "replace", "2", "--with", "9", "--yes"],
         &["broker", "replace", "2", "--with", "9", "--dry-run"],
         &["partition", "move", "orders-0", "--to", "1,2,9"],
         &["partition", "move-leader", "orders-0", "--to", "9"],
@@ -236,7 +236,7 @@ fn errors_for_misspelled_names_include_suggestions() {
         let (code, stderr) = demo.code_and_stderr(args);
         assert!(code == 3 && stderr.contains("there is no broker 9"), "{args:?}: {code} {stderr}");
     }
-    let itself = demo.code_and_stderr(&["broker", "replace", "2", "--with", "2"]);
+    let itself = demo.code_and_stderr(&["broker", "replace", "2", "--with", "2", "--yes"]);
     assert!(itself.0 == 1 && itself.1.contains("cannot replace itself"), "{itself:?}");
     let plan = demo.code_and_stderr(&["partition", "move", "--plan", "/nonexistent/plan"]);
     assert!(plan.0 == 3 && plan.1.contains("/nonexistent/plan"), "{plan:?}");
@@ -267,7 +267,8 @@ fn commands_report_replica_and_leader_changes() {
     let expected =
         format!("broker {next} is now the preferred leader of t-0, instead of broker {previous}\n");
     assert_eq!(stdout, expected);
-    let stdout = demo.stdout_of(&["topic", "alter", "t", "--replication-factor", "1", "--wait"]);
+    let stdout =
+        demo.stdout_of(&["topic", "alter", "t", "--replication-factor", "1", "--wait", "--yes"]);
     assert_eq!(stdout, "t has 1 replica of each partition\n");
 
     demo.kill_node(3);

@@ -110,7 +110,7 @@ fn consume_reports_trimmed_records_and_continues_unless_their_offset_was_request
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     let mut consumer = spawn(&demo, &["consume", "t", "--no-follow", "-f", "%v %o\n"]);
     consumer.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
-    demo.stdout_of(&["topic", "trim", "t", "-p", "0", "--before", "199"]);
+    demo.stdout_of(&["topic", "trim", "t", "-p", "0", "--before", "199", "--yes"]);
     let output = consumer.wait_with_output().unwrap();
     let notes = crate::harness::demo::notes(&output);
     assert_eq!(output.status.code(), Some(1), "{notes}");

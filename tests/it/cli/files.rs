@@ -298,7 +298,7 @@ fn a_declaration_uses_default_counts_only_for_new_topics() {
     }
     let topics = demo.json(&["cluster", "export"])["topics"].take();
     for (name, partitions) in [("a", 3), ("b", 2), ("c", 2), ("t", 1)] {
-        assert_eq!(topics[name], json!({ "partitions": partitions, "replication_factor": 1 }));
+        assert_eq!(topics[name]["partitions"], partitions, "{name}");
     }
 }
 
@@ -325,11 +325,14 @@ fn a_declaration_warns_before_a_queue_leaves_a_topic() {
         )
     };
     assert_eq!(run_with_file(&demo, "cluster apply", file("['a']")).0, 0);
+    assert_eq!(run_with_file(&demo, "produce a", "job\n").0, 0);
     let result = run_with_file(&demo, "cluster apply --prune --dry-run", file("[]"));
     assert!(
-        format!("{result:?}").contains("queue q forgets its progress in topic a"),
+        format!("{result:?}").contains("queue q would skip 1 unfinished job of topic a"),
         "{result:?}"
     );
+    let (code, error) = run_with_file(&demo, "cluster apply --prune", file("[]"));
+    assert!(code == 2 && error.contains("pass --yes"), "{error}");
 }
 
 #[test]

@@ -125,14 +125,20 @@ async fn a_group_is_consumed_described_reset_and_deleted() {
     for _ in 0..20 {
         consumer.next_line().await;
     }
-    let rejected =
-        run_with_deadline(&cluster, &["group", "reset", "g", "--to", "latest", "--execute"]).await;
+    let rejected = run_with_deadline(
+        &cluster,
+        &["group", "reset", "g", "--to", "latest", "--execute", "--yes"],
+    )
+    .await;
     assert_eq!(rejected.status.code(), Some(5));
     assert_eq!(run_with_deadline(&cluster, &["group", "delete", "g"]).await.status.code(), Some(5));
     assert_eq!(consumer.stop(Signal::TERM).await, Some(130));
     let group = json_of(&cluster, &["group", "describe", "g"]).await;
     assert_eq!((&group["state"], &group["lag"]), (&json!("empty"), &json!(0)), "{group}");
-    assert_eq!(json_of(&cluster, &["group", "delete", "g"]).await, json!({ "deleted": ["g"] }));
+    assert_eq!(
+        json_of(&cluster, &["group", "delete", "g", "--yes"]).await,
+        json!({ "deleted": ["g"] })
+    );
     assert_eq!(
         run_with_deadline(&cluster, &["group", "describe", "g"]).await.status.code(),
         Some(3)
@@ -269,7 +275,10 @@ async fn a_member_continues_after_removed_records_and_fails_once() {
     cluster.http(0).create_topic("t", json!({ "partitions": 1 })).await;
     cluster.produce_until_accepted(0, "t", &numbered_records(1, 0..10)).await;
     stdout_of(&cluster, &["consume", "t", "-g", "g", "-n", "2"]).await;
-    cluster.http(0).call("POST /v1/topics/t/partitions/0/trim", &json!({ "offset": 7 })).await;
+    cluster
+        .http(0)
+        .call("POST /v1/topics/t/partitions/0/trim?accept_loss=true", &json!({ "offset": 7 }))
+        .await;
     let consume = ["consume", "t", "-g", "g", "--no-follow"];
     let Output { status, stdout, stderr } = run_with_deadline(&cluster, &consume).await;
     let [stdout, stderr] = [stdout, stderr].map(|bytes| String::from_utf8(bytes).unwrap());
@@ -279,7 +288,10 @@ async fn a_member_continues_after_removed_records_and_fails_once() {
 
     // The command also ends if no record is left.
     cluster.produce_until_accepted(0, "t", &numbered_records(1, 10..12)).await;
-    cluster.http(0).call("POST /v1/topics/t/partitions/0/trim", &json!({ "offset": 12 })).await;
+    cluster
+        .http(0)
+        .call("POST /v1/topics/t/partitions/0/trim?accept_loss=true", &json!({ "offset": 12 }))
+        .await;
     assert_eq!(run_with_deadline(&cluster, &consume).await.status.code(), Some(1));
     assert_eq!(stdout_of(&cluster, &consume).await, "");
 }

@@ -82,7 +82,7 @@ async fn routes_name_the_transaction_that_limits_their_answer() {
         ("GET /v1/queues", Value::Null),
         ("GET /v1/queues/q", Value::Null),
         ("POST /v1/queues/q/receive", json!({})),
-        ("POST /v1/queues/q/reset", json!({ "to": "latest" })),
+        ("POST /v1/queues/q/reset?accept_loss=true", json!({ "to": "latest" })),
         ("GET /v1/groups/g", Value::Null),
         ("GET /v1/groups/g/lag", Value::Null),
         ("POST /v1/groups/g/reset", json!({ "to": "latest", "dry_run": true })),

@@ -56,9 +56,9 @@ async fn a_script_receives_retries_and_redrives_records() {
 
     assert_eq!(words_of(&site, "queue reset q --to -2").await, "TOPIC PARTITION FROM TO t 0 1 2");
     assert_eq!(text_output(&site, "queue receive q").await, "");
-    site.run_ok("queue reset q --to -2 --execute").await;
+    site.run_ok("queue reset q --to -2 --execute --yes").await;
     site.receive_offset(2).await;
-    site.run_ok("queue delete q").await;
+    site.run_ok("queue delete q --yes").await;
     site.run_failing("queue describe q", 3, "ottla queue list").await;
 }
 
@@ -86,12 +86,12 @@ async fn group_and_topic_commands_point_to_the_queue() {
     site.run_ok("topic create u -p 1").await;
     site.produce("u", 0, "a=1").await;
     site.run_ok("queue alter q --add-topic u --order-by-key").await;
-    let warning = site.run_ok("topic add-partitions t -p 2").await.stderr;
+    let warning = site.run_ok("topic add-partitions t -p 2 --yes").await.stderr;
     assert!(warning.contains("queue q is ordered by key"), "{warning}");
-    let warning = site.run_ok("topic delete t").await.stderr;
-    assert!(warning.contains("queue q reads t, where it has 4 unfinished records"), "{warning}");
-    let warning = site.run_ok("topic delete dead").await.stderr;
-    assert!(warning.contains("dead is the dead-letter topic of queue q"), "{warning}");
+    let warning = site.run_ok("topic delete t --yes").await.stderr;
+    assert!(warning.contains("queue q would lose 4 unfinished jobs of topic t"), "{warning}");
+    let warning = site.run_ok("topic delete dead --yes").await.stderr;
+    assert!(warning.contains("queue q would lose its dead-letter topic dead"), "{warning}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -126,7 +126,9 @@ async fn a_mistake_gets_a_clear_error_and_changes_nothing() {
 
     site.run_ok("topic create u -p 1").await;
     let view = site
-        .run_ok("queue alter q --add-topic u --remove-topic t --order-by-key -c backoff_ms=2s")
+        .run_ok(
+            "queue alter q --add-topic u --remove-topic t --order-by-key -c backoff_ms=2s --yes",
+        )
         .await
         .result;
     assert_eq!(view["topics"], json!(["u"]));
@@ -219,11 +221,11 @@ async fn a_script_cancels_jobs_and_is_warned_before_it_loses_one() {
     for command in [
         &format!("cluster apply {dir}/cluster.toml --dry-run"),
         "queue reset q --to latest",
-        "topic alter t --set retention.ms=1h",
-        "topic trim t -p 0 --before latest",
+        "topic alter t --set retention.ms=1h --yes",
+        "topic trim t -p 0 --before latest --yes",
     ] {
         let run = site.run_ok(command).await;
-        assert!(run.stderr.contains("removes 1 scheduled job before"), "{command}: {}", run.stderr);
+        assert!(run.stderr.contains("would lose 1 scheduled job of"), "{command}: {}", run.stderr);
     }
 }
 

@@ -143,11 +143,15 @@ fn quiet_commands_print_only_the_requested_output() {
     assert!(output.stderr.is_empty(), "{output:?}");
     assert_eq!(demo.stdout_of(&["-q", "consume", "quiet", "--no-follow"]), "x\ny\nz\n");
     assert!(demo.stdout_of(&["-q", "topic", "list"]).contains("quiet"));
-    let altered = demo.json(&["-q", "topic", "alter", "quiet", "-c", "retention.ms=86400005"]);
+    let altered =
+        demo.json(&["-q", "topic", "alter", "quiet", "-c", "retention.ms=86400005", "--yes"]);
     assert_eq!(altered[0]["value"], "86400005", "-q does not suppress JSON output");
 
     // All commands accept the same syntax for positions.
-    assert_eq!(demo.stdout_of(&["-q", "topic", "trim", "quiet", "-p", "0", "--before", "-2"]), "");
+    assert_eq!(
+        demo.stdout_of(&["-q", "topic", "trim", "quiet", "-p", "0", "--before", "-2", "--yes"]),
+        ""
+    );
     assert_eq!(demo.stdout_of(&["consume", "quiet", "--no-follow", "-p", "-1"]), "y\nz\n");
     assert_eq!(demo.stdout_of(&["consume", "quiet", "--no-follow", "-o", "@2020-01-01"]), "y\nz\n");
     assert_eq!(demo.stdout_of(&["-q", "topic", "add-partitions", "quiet", "-p", "2"]), "");

@@ -103,7 +103,7 @@ async fn later_topics_and_partitions_are_read_from_their_first_record() {
     }
 
     // The deletion of a topic ends only the command that named it.
-    demo.stdout_of(&words("topic delete a1"));
+    demo.stdout_of(&words("topic delete a1 --yes"));
     assert_eq!(named.next_line().await, None);
     assert_eq!(named.process.wait().await.unwrap().code(), Some(3));
     for topic in ["a1", "a2"] {

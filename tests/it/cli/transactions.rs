@@ -61,7 +61,10 @@ async fn an_operator_finds_and_aborts_the_transaction_that_holds_consumers_back(
     check_reads_end_at_the_open_transaction(&site).await;
     check_listing(&site).await;
 
-    assert_eq!(words_of(&site, "transaction abort app").await, "aborted the transaction of app");
+    assert_eq!(
+        words_of(&site, "transaction abort app --yes").await,
+        "aborted the transaction of app"
+    );
     site.wait_for_stable_offset(7).await;
     assert_ne!(producer.end(true).await.0, 0);
     eventually("the abort completes", async || {
@@ -69,7 +72,7 @@ async fn an_operator_finds_and_aborts_the_transaction_that_holds_consumers_back(
         (view["state"] != "aborting").then_some(())
     })
     .await;
-    site.run_failing("transaction abort app", 5, "--state open").await;
+    site.run_failing("transaction abort app --yes", 5, "--state open").await;
     assert_eq!(words_of(&site, "consume t -e").await, "committed plain");
     assert_eq!(words_of(&site, "consume t -e -g early").await, "plain");
     assert_eq!(site.run_ok("group describe early").await.result["lag"], 0);

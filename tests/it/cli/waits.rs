@@ -100,7 +100,7 @@ async fn with_one_broker_down(cluster: &mut Cluster, server: &str) {
     drop((consume, health, stop));
 
     // No broker could take the replicas even if broker 3 returned, so the request is not retried.
-    let (code, _, error) = run_to_end(server, "broker decommission 2").await;
+    let (code, _, error) = run_to_end(server, "broker decommission 2 --yes").await;
     assert!(code == 5 && error.contains("the cluster would have 2"), "{code} {error}");
     let (_, top, _) = run_to_end(server, "top --once -i 10ms").await;
     assert!(top.contains("without a leader: lone-0"), "{top}");
@@ -123,7 +123,7 @@ async fn with_one_broker_down(cluster: &mut Cluster, server: &str) {
 
 async fn without_a_majority(cluster: &mut Cluster, server: &str) {
     let no_controller = "the cluster has no controller: brokers 2, 3 do not respond";
-    Running::start(server, "topic delete t").expect(no_controller).await;
+    Running::start(server, "topic delete t --yes").expect(no_controller).await;
     let (code, health, _) = run_to_end(server, "cluster health").await;
     assert!(code == 7 && health.ends_with(" unknown\n"), "{code} {health}");
 

@@ -125,7 +125,7 @@ async fn a_paused_partition_waits_and_loses_nothing() {
 async fn trimmed_records_cause_an_error_once_or_until_a_seek() {
     let cluster = cluster_with_values(1, &["a", "b", "c"]).await;
     let client = client::Client::new(&[cluster.address(0).to_string()], DEADLINE);
-    client.trim(&TopicName::new("t").unwrap(), PartitionId(0), 2).await.unwrap();
+    client.accepting_loss().trim(&TopicName::new("t").unwrap(), PartitionId(0), 2).await.unwrap();
     let mut resetting =
         consumer_builder(&cluster).begin(AutoOffsetReset::Earliest).build().unwrap();
     resetting.assign([(topic_partition("t", 0), StartPosition::Offset(0))]).unwrap();

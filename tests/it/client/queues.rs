@@ -69,7 +69,7 @@ async fn a_record_is_released_rejected_redriven_and_acknowledged() {
 
     queue.reset(QueueStart::Earliest).await.unwrap();
     assert_eq!(next_job(&queue).await.record, first.record);
-    queue.delete().await.unwrap();
+    client.accepting_loss().queue(queue.name()).delete().await.unwrap();
     assert!(client.queues().await.unwrap().is_empty());
 }
 
@@ -189,7 +189,7 @@ async fn a_running_job_keeps_its_lock_while_a_later_lock_expires() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_outlasts_a_restart_and_fails_once_its_queue_is_deleted() {
-    let (mut site, _, queue) = start_with_declared_queue(1, "a=before").await;
+    let (mut site, client, queue) = start_with_declared_queue(1, "a=before").await;
     let (sender, mut values) = mpsc::channel(10);
     let handler = move |job: Job| {
         sender.try_send(job.record.text().into_owned()).unwrap();
@@ -201,7 +201,7 @@ async fn a_worker_outlasts_a_restart_and_fails_once_its_queue_is_deleted() {
         site.cluster.start_node(0);
         site.produce("t", 0, "b=after").await;
         assert_eq!(values.recv().await.unwrap(), "after");
-        queue.delete().await.unwrap();
+        client.accepting_loss().queue(queue.name()).delete().await.unwrap();
         pending::<()>().await;
     };
     let run = Box::pin(queue.worker().concurrency(2).run(handler, operator));

@@ -4,6 +4,7 @@ pub mod faults;
 pub mod five_nodes;
 pub mod idempotence;
 pub mod in_process;
+mod joining;
 mod many_cores;
 pub mod moves;
 mod names;

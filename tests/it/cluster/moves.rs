@@ -23,7 +23,7 @@ async fn replicas(cluster: &Cluster, topic: &str) -> Vec<Value> {
     view["partitions"].as_array().unwrap().iter().map(|it| it["replicas"].clone()).collect()
 }
 
-async fn wait_for_moves(cluster: &Cluster, node: usize) {
+pub async fn wait_for_moves(cluster: &Cluster, node: usize) {
     eventually("all moves have finished", async || {
         let moves = cluster.get(node, "/v1/moves").await?;
         moves["moves"].as_array()?.is_empty().then_some(())
@@ -109,7 +109,7 @@ async fn a_node_that_is_removed_before_it_has_any_metadata_stops() {
         (view["brokers"].as_array()?.len() == 4).then_some(())
     })
     .await;
-    ottla_json(&cluster, 0, &["broker", "decommission", "4", "--wait"]).await;
+    ottla_json(&cluster, 0, &["broker", "decommission", "4", "--wait", "--yes"]).await;
     let status = cluster.wait_for_exit(newcomer).await;
     let log = cluster.log_text(newcomer);
     assert!(!log.contains("joined the cluster"), "{log}");
@@ -140,7 +140,7 @@ async fn a_lost_node_is_replaced_and_cannot_rejoin() {
         history.check(partition, &cluster.read_all(3, "kept", partition).await);
     }
 
-    ottla_json(&cluster, 0, &["broker", "decommission", "3", "--wait"]).await;
+    ottla_json(&cluster, 0, &["broker", "decommission", "3", "--wait", "--yes"]).await;
     cluster.wait_until_healthy().await;
     cluster.start_node(2);
     let status = cluster.wait_for_exit(2).await;
@@ -163,7 +163,7 @@ async fn the_replication_factor_changes_from_1_to_3_to_5_and_back_to_1() {
         ottla_json(
             &cluster,
             1,
-            &["topic", "alter", "grown", "--replication-factor", factor, "--wait"],
+            &["topic", "alter", "grown", "--replication-factor", factor, "--wait", "--yes"],
         )
         .await;
         let assignments = replicas(&cluster, "grown").await;
@@ -195,7 +195,7 @@ async fn superseding_an_unfinished_reassignment_loses_no_records() {
         ottla_json(
             &cluster,
             round % 5,
-            &["topic", "alter", "restless", "--replication-factor", factor],
+            &["topic", "alter", "restless", "--replication-factor", factor, "--yes"],
         )
         .await;
     }
@@ -238,7 +238,8 @@ async fn reassignments_can_be_planned_listed_cancelled_and_rejected() {
     assert_eq!(replicas(&cluster, "t").await, [json!(original)]);
     // Each replica needs a separate broker.
     ottla_json(&cluster, 0, &["broker", "drain", &spare.to_string()]).await;
-    let stderr = ottla_error(&cluster, &["broker", "decommission", &original[0].to_string()]).await;
+    let stderr =
+        ottla_error(&cluster, &["broker", "decommission", &original[0].to_string(), "--yes"]).await;
     assert!(stderr.contains("Start another node"), "{stderr}");
     ottla_json(&cluster, 0, &["broker", "undrain", &spare.to_string()]).await;
 
@@ -246,9 +247,12 @@ async fn reassignments_can_be_planned_listed_cancelled_and_rejected() {
     // reports that.
     let spare_index = usize::try_from(spare).unwrap() - 1;
     cluster.pause(spare_index).await;
-    let started =
-        ottla_json(&cluster, (spare_index + 1) % 4, &["partition", "move", "t-0", "--to", &to])
-            .await;
+    let started = ottla_json(
+        &cluster,
+        (spare_index + 1) % 4,
+        &["partition", "move", "t-0", "--to", &to, "--yes"],
+    )
+    .await;
     assert_eq!(started[0]["to"][2].as_u64(), Some(spare));
     let moves = eventually("the move reports what it is waiting for", async || {
         let moves = ottla_json(&cluster, (spare_index + 1) % 4, &["partition", "moves"]).await;
@@ -483,7 +487,7 @@ async fn an_empty_node_replaces_each_successive_lost_disk_in_a_three_node_cluste
     let mut kafka = Connection::connect(&cluster.nodes[0].kafka).await;
     let response = kafka.call(0, &unregister_broker::Request { broker_id: 3 }).await;
     assert_eq!(response.error_code, 0, "{response:?}");
-    ottla_json(&cluster, 0, &["broker", "decommission", "2", "--wait"]).await;
+    ottla_json(&cluster, 0, &["broker", "decommission", "2", "--wait", "--yes"]).await;
     assert_eq!(ottla_json(&cluster, 0, &["broker", "list"]).await.as_array().unwrap().len(), 3);
 }
 
@@ -512,7 +516,8 @@ async fn producers_and_groups_keep_their_state_when_all_replicas_move_at_once() 
     assert_eq!(send(&cluster).await, json!({"partition": 0, "offset": 0, "duplicate": true}));
     // Replacing a broker also moves its group coordinators.
     for (old, new) in [("2", "5"), ("3", "6")] {
-        ottla_json(&cluster, 0, &["broker", "replace", old, "--with", new, "--wait"]).await;
+        ottla_json(&cluster, 0, &["broker", "replace", old, "--with", new, "--wait", "--yes"])
+            .await;
     }
     let fetch_offsets = async || cluster.get(5, "/v1/groups/g/offsets").await;
     assert_eq!(eventually("the offsets are read", fetch_offsets).await["offsets"][0]["offset"], 1);
@@ -521,7 +526,7 @@ async fn producers_and_groups_keep_their_state_when_all_replicas_move_at_once() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_majority_of_the_metadata_voters_leaves_at_once() {
     let mut cluster = Cluster::start(options_with_nodes(5)).await;
-    let commands = ["2", "3", "4", "5"].map(|id| ["broker", "decommission", id]);
+    let commands = ["2", "3", "4", "5"].map(|id| ["broker", "decommission", id, "--yes"]);
     futures::future::join_all(commands.iter().map(|args| ottla_json(&cluster, 0, args))).await;
     for node in 1..5 {
         cluster.wait_for_exit(node).await;
@@ -542,7 +547,7 @@ async fn a_move_off_a_leaving_broker_cannot_be_cancelled() {
     cluster.kill(2);
     cluster.kill(3);
     ottla_json(&cluster, 0, &["partition", "move", "u-0", "--to", "1"]).await;
-    ottla_json(&cluster, 0, &["broker", "decommission", "3"]).await;
+    ottla_json(&cluster, 0, &["broker", "decommission", "3", "--yes"]).await;
     eventually("the move starts", async || {
         cluster.get(0, "/v1/moves").await?["moves"].get(1).map(drop)
     })
@@ -578,7 +583,7 @@ async fn a_reassignment_to_a_dead_broker_waits_and_can_be_cancelled() {
         (in_sync.len() == 2 && !in_sync.contains(&json!(3))).then_some(())
     })
     .await;
-    ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", "3"]).await;
+    ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", "3", "--yes"]).await;
     let load = Load::start_through(&cluster, &[0, 1], "t", 1);
     load.wait_for_acks(100).await;
     let moves = ottla_json(&cluster, 0, &["partition", "moves"]).await;

@@ -97,7 +97,7 @@ async fn a_repair_leaves_every_disk_ample_and_a_new_broker_completes_it() {
     }
     let mut cluster = start_filled(4, 20).await;
     let (_, error) =
-        code_and_stderr(run_on_node(&cluster, 0, &["broker", "decommission", "4"]).await);
+        code_and_stderr(run_on_node(&cluster, 0, &["broker", "decommission", "4", "--yes"]).await);
     assert!(error.contains("of the replicas do not fit"), "{error}");
 
     repair_soon(&cluster).await;
@@ -165,7 +165,7 @@ async fn topics_are_created_and_grown_while_one_of_three_brokers_is_down() {
     let mut cluster = Cluster::start(Options::with_nodes(3)).await;
     cluster.kill(2);
     ottla_json(&cluster, 0, &["topic", "create", "t", "-p", "2"]).await;
-    ottla_json(&cluster, 0, &["topic", "add-partitions", "t", "--partitions", "3"]).await;
+    ottla_json(&cluster, 0, &["topic", "add-partitions", "t", "--partitions", "3", "--yes"]).await;
     cluster.produce_until_accepted(0, "t", &[json!({ "partition": 2, "value": "v" })]).await;
 
     cluster.start_node(2);

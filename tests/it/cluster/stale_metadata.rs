@@ -36,7 +36,7 @@ async fn a_retry_through_a_node_with_stale_metadata_is_not_reported_as_not_appen
     links[stale].set(Fault::Cut);
 
     client.call("PATCH /v1/topics/grown", &json!({"partitions": 2})).await;
-    client.call("DELETE /v1/topics/replaced", &Value::Null).await;
+    client.call("DELETE /v1/topics/replaced?accept_loss=true", &Value::Null).await;
     for topic in ["new", "replaced"] {
         client.create_topic(topic, json!({"partitions": 1})).await;
     }

@@ -74,7 +74,7 @@ async fn a_repair_that_does_not_fit_is_predicted_and_then_explained() {
     cluster.kill(2);
     expect(&cluster, "cluster balance --dry-run", 0, "no move can start warning:").await;
     assert_eq!(ottla_json(&cluster, 0, &["cluster", "balance", "--dry-run"]).await, json!([]));
-    expect(&cluster, "broker decommission 3", 5, "enough disk space").await;
+    expect(&cluster, "broker decommission 3 --yes", 5, "enough disk space").await;
     eventually("the obstacle is listed", async || {
         let listed = cluster.get(1, "/v1/moves/obstacles").await?;
         listed["obstacles"].to_string().contains("enough disk space").then_some(())

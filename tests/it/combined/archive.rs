@@ -65,7 +65,8 @@ impl World {
                 "remote.log.copy.disable": (!is_enabled).to_string(),
                 "local.retention.ms": if is_enabled { "1" } else { "-2" },
             });
-            self.call(&format!("PATCH topics/{}/config", ARCHIVE.0), settings).await;
+            self.call(&format!("PATCH topics/{}/config?accept_loss=true", ARCHIVE.0), settings)
+                .await;
         }
     }
 

@@ -2,9 +2,9 @@
 //! promoted.
 
 use super::Feature;
-use super::consumers::log_start;
+use super::consumers::{history, log_start};
 use super::copier::COPIER;
-use super::model::{At, Log, Page, Write};
+use super::model::{At, Fate, Log, Model, Page, Write};
 use super::readers::Subject;
 use super::rewrites::Rewrite;
 use super::world::{OUTPUT, TOPICS, World, agree, read_whole_partition};
@@ -55,12 +55,21 @@ impl World {
         self.note(format!("restore until {until:?}"));
         let (target, dir) = self.restored.as_ref().unwrap();
         for topic in TOPICS.into_iter().chain(["dead"]) {
-            let (status, body) =
-                target.send(&format!("DELETE /v1/topics/{topic}"), Value::Null).await;
+            let (status, body) = target
+                .send(&format!("DELETE /v1/topics/{topic}?accept_loss=true"), Value::Null)
+                .await;
             assert!(status.is_success() || status == 404, "deleting {topic}: {body}");
         }
-        let flag = until.map(|until| format!("--until {until}")).unwrap_or_default();
-        target.run_ok(&format!("backup restore {} {flag}", dir.path().display())).await;
+        let flag = until
+            .map(|until| format!("--until {}", protocol::timestamp::to_text(until)))
+            .unwrap_or_default();
+        let restore = format!("backup restore {} {flag}", dir.path().display());
+        let output = target.run(&restore).await;
+        if output.code != 0 {
+            let is_split = output.stderr.contains("no backup has an earlier moment");
+            assert!(until.is_some() && is_split, "{restore}: {output:?}");
+            target.run_ok(&format!("{restore} --accept-loss transactions")).await;
+        }
         self.check_copy(target, Rewrite::Restore, until).await;
         if self.has(Feature::Queues) {
             self.drain_copied_queue(target, until.is_none() && !self.model.has_open_transaction())
@@ -72,8 +81,27 @@ impl World {
         self.check().await;
         self.note("mirror");
         let target = self.mirrored.as_ref().unwrap();
+        if self.model.has_open_transaction() && self.check_ends(target).await.is_err() {
+            // Only a running mirror copies past open transactions, which a later pass must end.
+            let mirror = target.spawn(&self.source.mirror_command("--follow-trims"));
+            agree("the mirror", async || self.check_ends(target).await).await;
+            assert_eq!(mirror.terminate().await, Some(0));
+        }
         target.run_ok(&self.source.mirror_command("--once --follow-trims")).await;
         self.check_copy(target, Rewrite::Mirror, None).await;
+    }
+
+    /// Checks that each partition of a copy reaches the last write.
+    async fn check_ends(&self, target: &Site) -> Result<(), String> {
+        for (at, log) in &self.model.logs {
+            let end = log.writes.last().map_or(0, |write| write.offset + 1);
+            let view = target.send(&format!("GET /v1/topics/{}", at.0), Value::Null).await.1;
+            let copied = view["partitions"][at.1]["high_watermark"].as_u64();
+            if copied < Some(end) {
+                return Err(format!("{at:?} ends at {copied:?} instead of {end}"));
+            }
+        }
+        Ok(())
     }
 
     /// Fails over. No transaction may be open.
@@ -82,7 +110,9 @@ impl World {
         self.fail_over_in_the_wrong_order().await;
         self.note("promote");
         let target = self.mirrored.as_ref().unwrap();
-        target.run_ok(&format!("mirror promote --from {}", self.source.address())).await;
+        // The reader may have moved back between two passes, which a promotion must be told about.
+        let source = self.source.address();
+        target.run_ok(&format!("mirror promote --from {source} --later-offsets keep")).await;
         self.check_copy(target, Rewrite::Mirror, None).await;
         if self.has(Feature::Queues) {
             self.drain_copied_queue(target, true).await;
@@ -134,7 +164,7 @@ impl World {
         let target = self.migrated.as_ref().unwrap();
         // The queue may still write dead letters, or follow retention.
         agree("the cutover", async || {
-            let promote = "promote --later-offsets rewind --repeat-jobs";
+            let promote = "promote --later-offsets rewind --accept-loss offsets";
             let output = self.run_despite_expiry(target, promote).await;
             assert!(output.code == 0 || output.stderr.contains("still in use"), "{output:?}");
             if output.code == 0 { Ok(()) } else { Err(output.stderr) }
@@ -195,8 +225,10 @@ impl World {
     }
 
     async fn check_copy(&self, target: &Site, copy: Rewrite, until: Option<i64>) {
-        let is_complete = until.is_none() && !self.model.has_open_transaction();
-        for (at, log) in &self.model.logs {
+        let restored = (copy == Rewrite::Restore).then(|| self.model.without_open_transactions());
+        let model = restored.as_ref().unwrap_or(&self.model);
+        let is_complete = until.is_none() && !model.has_open_transaction();
+        for (at, log) in &model.logs {
             agree(&format!("the copy of {at:?}"), async || {
                 let mut page =
                     read_whole_partition(target, *at).await.ok_or("the partition is missing")?;
@@ -208,32 +240,40 @@ impl World {
                 }
                 let end =
                     if is_complete { u64::MAX } else { page.offsets().pop_last().unwrap_or(0) };
-                log.check_complete(&page, end)?;
+                // An earlier moment lacks the transactions that were open then.
+                let is_cut = history(target, *at).await["transactions"]["cut"].is_object();
+                let mut required = log.clone();
+                required.writes.retain(|it| !is_cut || until.is_none() || it.transaction.is_none());
+                required.check_complete(&page, end).or_else(|_| log.check_complete(&page, end))?;
                 assert_whole_transactions(*at, log, &page);
                 Ok(())
             })
             .await;
         }
         self.sample_reads(Subject { site: target, copy: Some(copy) }).await;
-        self.check_copied_offsets(target).await;
+        check_copied_offsets(model, target).await;
         self.check_schemas(target).await;
     }
+}
 
-    /// Checks that a copier which resumes in the target skips no input whose output the target
-    /// lacks.
-    async fn check_copied_offsets(&self, target: &Site) {
-        let output = read_whole_partition(target, OUTPUT).await.unwrap();
-        let outputs: BTreeSet<i64> =
-            output.records.iter().filter_map(|it| it["timestamp"].as_i64()).collect();
-        for (at, log) in &self.model.logs {
-            let Some(offset) = committed_offset(target, COPIER, *at).await else { continue };
-            let lacks_output = |write: &Write| write.output.is_none_or(|it| !outputs.contains(&it));
-            let skipped = log.required().find(|write| write.offset < offset && lacks_output(write));
-            assert!(
-                skipped.is_none(),
-                "the copier is at {offset} in {at:?}, without the output of {skipped:?}"
-            );
-        }
+/// Checks that a copier which resumes in the target skips no input whose output the target lacks.
+async fn check_copied_offsets(model: &Model, target: &Site) {
+    let output = read_whole_partition(target, OUTPUT).await.unwrap();
+    let shown = output.records.iter().filter_map(|it| it["timestamp"].as_i64());
+    // A mirror also has the records behind an open transaction, and shows them once it ends.
+    let topic = target.get(&format!("/v1/topics/{}", OUTPUT.0)).await;
+    let end = topic["partitions"][OUTPUT.1]["high_watermark"].as_u64().unwrap();
+    let waiting = model.logs[&OUTPUT].writes.iter().skip_while(|it| it.fate != Fate::Open);
+    let waiting = waiting.filter(|it| it.offset < end).map(|it| it.timestamp);
+    let outputs: BTreeSet<i64> = shown.chain(waiting).collect();
+    for (at, log) in &model.logs {
+        let Some(offset) = committed_offset(target, COPIER, *at).await else { continue };
+        let lacks_output = |write: &Write| write.output.is_none_or(|it| !outputs.contains(&it));
+        let skipped = log.required().find(|write| write.offset < offset && lacks_output(write));
+        assert!(
+            skipped.is_none(),
+            "the copier is at {offset} in {at:?}, without the output of {skipped:?}"
+        );
     }
 }
 
@@ -262,7 +302,9 @@ fn assert_whole_transactions(at: At, log: &Log, page: &Page) {
         let is_shown = write.transaction.is_some_and(|it| shown.contains(&it));
         is_shown && write.offset >= page.start && !offsets.contains(&write.offset)
     };
-    let missing = log.writes.iter().find(is_missing).filter(|_| !log.cleanup.is_compacted);
+    // A committed read ends at an open transaction, even in the middle of another one.
+    let mut stable = log.writes.iter().take_while(|write| write.fate != Fate::Open);
+    let missing = stable.find(is_missing).filter(|_| !log.cleanup.is_compacted);
     assert!(
         missing.is_none(),
         "the copy of {at:?} has a part of a transaction, without {missing:?}"

@@ -55,7 +55,7 @@ impl World {
         nodes.clone().for_each(|node| self.source.cluster.start_node(node));
         eventually("the clone is ready", async || self.source.cluster.describe(ARCHIVE.0).await)
             .await;
-        self.call(&format!("DELETE topics/{}", ARCHIVE.0), Value::Null).await;
+        self.call(&format!("DELETE topics/{}?accept_loss=true", ARCHIVE.0), Value::Null).await;
         sleep(SEVERAL_SWEEPS).await;
         assert_eq!(
             files_in(&self.tier.path().join(&id)),
@@ -69,7 +69,9 @@ impl World {
         let target = Site::start(1, &[]).await;
         let schemas = if self.has(Feature::Schemas) { "--without-schemas" } else { "" };
         let location = self.tier.path().display();
-        target.run_ok(&format!("backup restore {location} --snapshot {id} {schemas}")).await;
+        // The location may lack the moment of the last commits, and must not go back.
+        let restore = format!("backup restore {location} --snapshot {id} {schemas}");
+        target.run_ok(&format!("{restore} --accept-loss transactions")).await;
         for at in &tiered {
             let page = read_whole_partition(&target, *at).await.unwrap();
             let log = &self.model.logs[at];

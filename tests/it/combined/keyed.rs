@@ -55,7 +55,7 @@ impl World {
 
     pub async fn relocate_archived_keys(&mut self) {
         if self.has_keyed_topic() && self.has(Feature::Trims) {
-            let line = format!("POST topics/{}/partitions/0/trim", KEYED.0);
+            let line = format!("POST topics/{}/partitions/0/trim?accept_loss=true", KEYED.0);
             self.call(&line, json!({ "offset": KEYS / 2 })).await;
         }
         if self.has_keyed_topic() && self.has(Feature::Moves) {

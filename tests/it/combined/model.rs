@@ -122,6 +122,14 @@ impl Model {
         }
     }
 
+    /// Returns the model of a copy that has aborted the open transactions, as a restore does.
+    pub fn without_open_transactions(&self) -> Self {
+        let mut model = self.clone();
+        let writes = model.logs.values_mut().flat_map(|log| &mut log.writes);
+        writes.filter(|write| write.fate == Fate::Open).for_each(|it| it.fate = Fate::Aborted);
+        model
+    }
+
     pub fn has_open_transaction(&self) -> bool {
         self.logs.values().flat_map(|log| &log.writes).any(|write| write.fate == Fate::Open)
     }

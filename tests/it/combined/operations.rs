@@ -92,7 +92,7 @@ impl World {
     pub async fn recreate(&mut self) {
         let topic = *INPUTS.choose(&mut self.rng).unwrap();
         self.note(format!("delete {topic}"));
-        let line = format!("DELETE /v1/topics/{topic}");
+        let line = format!("DELETE /v1/topics/{topic}?accept_loss=true");
         for site in [Some(&self.source), self.mirrored.as_ref(), self.migrated.as_ref()]
             .into_iter()
             .flatten()
@@ -112,7 +112,11 @@ impl World {
         let (topic, _) = self.any_input();
         let partition = self.model.logs.keys().filter(|at| at.0 == topic).count();
         self.note(format!("add partition {partition} to {topic}"));
-        self.call(&format!("PATCH topics/{topic}"), json!({ "partitions": partition + 1 })).await;
+        self.call(
+            &format!("PATCH topics/{topic}?accept_loss=true"),
+            json!({ "partitions": partition + 1 }),
+        )
+        .await;
         self.wait_on_every_node(topic, |view| !view["partitions"][partition].is_null()).await;
         let cleanup = self.model.log((topic, 0)).cleanup;
         self.model.logs.insert((topic, partition), Log { cleanup, ..Log::default() });
@@ -134,7 +138,7 @@ impl World {
         log.trimmed = log.trimmed.max(offset);
         self.note(format!("trim {at:?} to {offset}"));
         self.call(
-            &format!("POST topics/{}/partitions/{}/trim", at.0, at.1),
+            &format!("POST topics/{}/partitions/{}/trim?accept_loss=true", at.0, at.1),
             json!({ "offset": offset }),
         )
         .await;

@@ -127,7 +127,11 @@ impl World {
         // A reset discards the jobs that still await their letters.
         self.check_queue().await;
         self.note("reset the queue");
-        self.call(&format!("POST queues/{QUEUE}/reset"), json!({ "to": "earliest" })).await;
+        self.call(
+            &format!("POST queues/{QUEUE}/reset?accept_loss=true"),
+            json!({ "to": "earliest" }),
+        )
+        .await;
         for log in self.model.logs.values_mut() {
             log.finished_late = log
                 .writes
@@ -172,7 +176,7 @@ impl World {
     /// Runs the workers of a copy, which must get each job that is unfinished in the source, and no
     /// other.
     pub async fn drain_copied_queue(&self, target: &Site, is_complete: bool) {
-        let mut model = self.model.clone();
+        let mut model = self.model.without_open_transactions();
         let mut receipts = json!([]);
         let copied = target.get(&format!("/v1/queues/{QUEUE}/progress")).await;
         let original = self.source.get(&format!("/v1/queues/{QUEUE}/progress")).await;
@@ -283,6 +287,37 @@ impl World {
             Ok(())
         })
         .await;
+        // No count is complete behind an open transaction.
+        if !self.model.has_open_transaction() {
+            agree("the impact of deleting the queue", async || self.compare_impact().await).await;
+        }
+    }
+
+    /// Compares the jobs that a deletion of the queue would skip with the unfinished ones.
+    async fn compare_impact(&self) -> Result<(), String> {
+        let line = format!("DELETE /v1/queues/{QUEUE}?dry_run=true");
+        let impact = self.source.call(&line, Value::Null).await["impact"].take();
+        let losses = impact["losses"].as_array().unwrap();
+        let counted: Option<u64> = losses.iter().map(|loss| loss["count"].as_u64()).sum();
+        let counted = counted.ok_or(format!("a count has failed: {impact}"))?;
+        let (mut least, mut most) = (0, 0);
+        for (at, log) in self.model.logs.iter().filter(|(at, _)| is_input(**at)) {
+            let topic = self.source.get(&format!("/v1/topics/{}", at.0)).await;
+            let start =
+                topic["partitions"][at.1]["log_start_offset"].as_u64().ok_or("no leader")?;
+            for (name, expected) in expected_counts(log, start) {
+                if ["ready", "delayed", "locked"].contains(&name) {
+                    // A lock outlasts its record.
+                    least += if name == "locked" { 0 } else { *expected.start() };
+                    most += *expected.end();
+                }
+            }
+        }
+        let is_exact = losses.iter().all(|loss| loss["is_exact"] == true);
+        if counted < least || (is_exact && counted > most) {
+            return Err(format!("{least} to {most} jobs are unfinished: {impact}"));
+        }
+        Ok(())
     }
 }
 

@@ -136,7 +136,8 @@ impl World {
         let is_ordered = offsets.is_sorted_by(|a, b| a < b)
             && offsets.iter().all(|it| read.offsets.contains(it));
         assert!(is_ordered, "a consumer gets the offsets {offsets:?}: {context}");
-        let may_be_uncommitted = !read.is_committed && subject.copy.is_none();
+        // Backups and running mirrors copy the records of open transactions.
+        let may_be_uncommitted = !read.is_committed && subject.copy != Some(Rewrite::Migration);
         for record in records {
             let is_refused = log.refused.contains(&record["timestamp"].as_i64().unwrap());
             // A mirror writes tombstones of its own.

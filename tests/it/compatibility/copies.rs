@@ -164,7 +164,7 @@ async fn write_release_backup_and_mirror_fixtures() {
     source.produce("orders", 0, "a=0 b=1 c=2").await;
     source.produce("orders", 1, "a=0").await;
     source.produce("table", 0, "stay=1 k=1").await;
-    run_release(&source, "topic trim orders -p 0 --before 1");
+    run_release(&source, "topic trim orders -p 0 --before 1 --yes");
     let mut open = None;
     if binary.has_flag("--transaction-timeout-max-ms") {
         run_release(&source, "topic create ledger -p 1 -c retention.ms=-1");

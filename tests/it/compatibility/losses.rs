@@ -71,8 +71,9 @@ async fn read_records(deployment: &Deployment, topic: &str) -> Vec<(u64, String)
 async fn discard(deployment: &Deployment, topic: &str) {
     let offset = LOST[0].to_string();
     let result: Value = eventually("the batch is discarded", async || {
-        let output =
-            deployment.run(&["topic", "discard", topic, "-p", "0", "--offset", &offset]).await;
+        let output = deployment
+            .run(&["topic", "discard", topic, "-p", "0", "--offset", &offset, "--yes"])
+            .await;
         eprintln!("{}", String::from_utf8_lossy(&output.stderr));
         output.status.success().then(|| serde_json::from_slice(&output.stdout).unwrap())
     })

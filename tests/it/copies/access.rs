@@ -75,7 +75,8 @@ async fn apply_warns_before_it_prunes_the_right_of_its_caller() {
     denial["permission"] = json!("deny");
     assert_eq!(prune(&[&own[..], &[denial]].concat(), "--dry-run").await, (true, true, 2));
     assert_eq!(prune(&own[1..], "--dry-run").await, (true, true, 2));
-    assert_eq!(prune(&own[1..], "").await, (true, true, 1));
+    assert_eq!(prune(&own[1..], "").await, (false, true, 2));
+    assert_eq!(prune(&own[1..], "--yes").await, (true, true, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]

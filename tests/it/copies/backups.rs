@@ -74,13 +74,90 @@ async fn a_damaged_backup_is_neither_verified_nor_partly_restored() {
     let path = dir.path().join(format!("snapshots/{}.json", name.as_str().unwrap()));
     let mut snapshot: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
     snapshot["topics"]["b"]["partitions"][0]["files"] = json!([]);
+    // Without a checksum, as in the backups of earlier releases, only the content shows the damage.
+    snapshot.as_object_mut().unwrap().remove("sha256").unwrap();
     std::fs::write(&path, snapshot.to_string()).unwrap();
     source.run_failing(&verify, 74, "no file covers").await;
     std::fs::write(&path, "{").unwrap();
     assert!(source.run_ok(&format!("backup list {location}")).await.result[0]["error"].is_string());
 
-    source.run_ok(&format!("backup create {location} --full")).await;
+    source.run_ok(&format!("backup create {location}")).await;
     assert_eq!(source.run_ok(&verify).await.result["records"], 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_changed_manifest_is_neither_verified_nor_restored() {
+    let (source, target) = Site::pair().await;
+    let (dir, location) = backup_dir();
+    source.run_ok("topic create t -p 1").await;
+    source.produce("t", 0, "k=1 k=2").await;
+    let name = source.run_ok(&format!("backup create {location}")).await.result["snapshot"].take();
+    let path = dir.path().join(format!("snapshots/{}.json", name.as_str().unwrap()));
+    let intact = std::fs::read_to_string(&path).unwrap();
+    let verify = format!("backup verify {location}");
+    for (from, to) in [
+        ("\"log_start\": 0", "\"log_start\": 1"),
+        ("\"leader_epoch\"", "\"leader_epocx\""),
+        ("\"version\": 2", "\"version\": 1"),
+        ("\"sha256\"", "\"sha257\""),
+    ] {
+        assert!(intact.contains(from), "{from} is not in {intact}");
+        std::fs::write(&path, intact.replacen(from, to, 1)).unwrap();
+        source.run_failing(&verify, 74, "checksum").await;
+        target.run_failing(&format!("backup restore {location}"), 74, "checksum").await;
+    }
+    assert_eq!(target.get("/v1/topics").await["topics"], json!([]));
+    std::fs::write(&path, intact).unwrap();
+    assert_eq!(source.run_ok(&verify).await.result["records"], 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_manifest_behind_a_subset_names_both_ways_past_it() {
+    let source = Site::start(1, &[]).await;
+    let (dir, location) = backup_dir();
+    source.run_ok("topic create t -p 1").await;
+    source.produce("t", 0, "k=1").await;
+    let create = format!("backup create {location} --topics t");
+    let older = source.run_ok(&create).await.result["snapshot"].take();
+    let newest = source.run_ok(&create).await.result["snapshot"].take();
+    let damaged = format!("snapshots/{}.json", older.as_str().unwrap());
+    std::fs::write(dir.path().join(&damaged), "{").unwrap();
+
+    let verify = format!("backup verify {location}");
+    let selection = format!("--snapshot {}", newest.as_str().unwrap());
+    let stderr = source.run_failing(&verify, 74, &selection).await.stderr;
+    assert!(stderr.contains(&damaged), "{stderr}");
+    assert_eq!(source.run_ok(&format!("{verify} {selection}")).await.result["records"], 1);
+    std::fs::remove_file(dir.path().join(&damaged)).unwrap();
+    assert_eq!(source.run_ok(&verify).await.result["snapshot"], newest);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_verification_names_every_damaged_file_and_the_next_backup_replaces_them() {
+    let source = Site::start(1, &[]).await;
+    let (dir, location) = backup_dir();
+    source.run_ok("topic create t -p 5").await;
+    for partition in 0..5 {
+        source.produce("t", partition, "k=1 k=2").await;
+    }
+    let (create, verify) =
+        (format!("backup create {location}"), format!("backup verify {location}"));
+    source.run_ok(&create).await;
+    let files = record_files(dir.path());
+    std::fs::write(&files[0], "short").unwrap();
+    std::fs::remove_file(&files[1]).unwrap();
+    for file in &files[2..4] {
+        let mut bytes = std::fs::read(file).unwrap();
+        bytes[70] ^= 1;
+        std::fs::write(file, bytes).unwrap();
+    }
+    let stderr = source.run_failing(&verify, 74, "ottla backup create").await.stderr;
+    let paths = files.iter().map(|file| file.strip_prefix(dir.path()).unwrap().to_str().unwrap());
+    let named: Vec<bool> = paths.map(|path| stderr.contains(path)).collect();
+    assert_eq!(named, [true, true, true, true, false], "{stderr}");
+
+    source.run_ok(&create).await;
+    assert_eq!(source.run_ok(&verify).await.result["records"], 10);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -132,7 +209,7 @@ async fn pruning_keeps_the_files_of_the_remaining_backups() {
             source.run_ok(&format!("backup create {location}")).await.result["snapshot"].take(),
         );
     }
-    source.run_ok("topic trim t -p 0 --before 1").await;
+    source.run_ok("topic trim t -p 0 --before 1 --yes").await;
     age_files(dir.path());
     let pruned = source.run_ok(&format!("backup create {location} --keep 1")).await.result;
     assert_eq!(pruned["removed"], json!(names), "each backup has a distinct name");
@@ -160,8 +237,8 @@ async fn topic_and_group_churn_fails_no_command() {
             source.call(&format!("PUT /v1/topics/{name}"), json!({})).await;
             source.produce(&name, 0, "k=1").await;
             source.commit("brief", &name, 0, 1).await;
-            source.call("DELETE /v1/groups/brief", Value::Null).await;
-            source.call(&format!("DELETE /v1/topics/{name}"), Value::Null).await;
+            source.call("DELETE /v1/groups/brief?accept_loss=true", Value::Null).await;
+            source.call(&format!("DELETE /v1/topics/{name}?accept_loss=true"), Value::Null).await;
         }
     };
     let commands = async {

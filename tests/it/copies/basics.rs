@@ -97,7 +97,8 @@ async fn a_restore_preserves_offsets_even_if_a_broker_is_killed() {
     let mut target = Cluster::start(Options::with_nodes(3)).await;
     last_json_line(&source, &["topic", "create", "orders", "-p", "2"]).await;
     produce_padded(&source, "orders", 0..4000).await;
-    last_json_line(&source, &["topic", "trim", "orders", "-p", "0", "--before", "300"]).await;
+    last_json_line(&source, &["topic", "trim", "orders", "-p", "0", "--before", "300", "--yes"])
+        .await;
     commit_orders_offset(&source, "billing", 500).await;
     let dir = tempfile::tempdir().unwrap();
     let location = dir.path().join("backups");
@@ -166,7 +167,8 @@ async fn backup_and_mirror_preserve_offsets_of_a_fully_trimmed_partition() {
     let target = Cluster::start(Options::with_nodes(1)).await;
     last_json_line(&source, &["topic", "create", "orders"]).await;
     produce_padded(&source, "orders", 0..100).await;
-    last_json_line(&source, &["topic", "trim", "orders", "-p", "0", "--before", "latest"]).await;
+    last_json_line(&source, &["topic", "trim", "orders", "-p", "0", "--before", "latest", "--yes"])
+        .await;
     let dir = tempfile::tempdir().unwrap();
     let location = dir.path().to_str().unwrap();
     last_json_line(&source, &["backup", "create", location]).await;

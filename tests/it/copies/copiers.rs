@@ -19,7 +19,7 @@ impl Copier {
         let record = serde_json::json!({ "value": "input", "timestamp": 1 });
         let records = serde_json::json!({ "records": vec![record; 5] });
         source.call("POST /v1/topics/in/partitions/0/records", records).await;
-        source.run_ok("topic trim in -p 0 --before 1").await;
+        source.run_ok("topic trim in -p 0 --before 1 --yes").await;
         Self { producer: source.transactional_producer("copier").await, copied: 1 }
     }
 
@@ -42,58 +42,25 @@ async fn offset(site: &Site, group: &str) -> Option<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_whose_output_is_held_back_has_earlier_offsets() {
-    let (source, target) = Site::pair().await;
+async fn an_open_transaction_holds_back_no_output_and_moves_no_group() {
+    let source = Site::start(1, &[]).await;
     let (_dir, path) = backup_dir();
-    let create = format!("backup create {path} --keep 1");
-    let restore = format!("backup restore {path}");
     let mut copier = Copier::start(&source).await;
-    copier.copy(&source).await;
     let mut unrelated = source.transactional_producer("unrelated").await;
-    unrelated.produce("t", 0, &["open"]).await;
-    // An open transaction that holds back no committed one leaves the offsets alone.
-    assert!(!source.run_ok(&create).await.stderr.contains("group"));
-
-    copier.copy(&source).await;
     source.commit("new", "in", 0, 4).await;
-    for _second_backup_after_pruning in 0..2 {
-        let stderr = source.run_ok(&create).await.stderr;
-        assert!(stderr.contains("moves 2 groups (copier, new) back to the offsets of"), "{stderr}");
-    }
-    assert!(target.run_ok(&restore).await.plan_contains("moves 2 groups"));
-    assert_eq!(target.visible("t", 0).await, "1");
-    assert_eq!((offset(&target, "copier").await, offset(&target, "new").await), (Some(2), Some(1)));
-    target.run_failing(&format!("{restore} --latest-offsets typo"), 3, "no offsets of group").await;
-    target.run_ok(&format!("{restore} --latest-offsets new")).await;
-    assert_eq!((offset(&target, "copier").await, offset(&target, "new").await), (Some(2), Some(4)));
-
-    unrelated.abort().await;
-    source.wait_for_stable_offset(6).await;
-    assert_eq!(source.run_ok(&create).await.stderr, "");
-    target.run_ok(&restore).await;
-    assert_eq!(
-        (target.visible("t", 0).await.as_str(), offset(&target, "copier").await),
-        ("1 2", Some(3))
-    );
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn offsets_advance_although_every_backup_meets_an_open_transaction() {
-    let (source, target) = Site::pair().await;
-    let (_dir, path) = backup_dir();
-    let mut copier = Copier::start(&source).await;
-    let mut unrelated = source.transactional_producer("unrelated").await;
-    for (output, position) in [("", 1), ("1", 2)] {
+    // The second backup must not reuse the record of the transaction that was aborted since.
+    for (output, position) in [("1", 2), ("1 2", 3)] {
         unrelated.produce("t", 0, &["open"]).await;
         copier.copy(&source).await;
-        source.run_ok(&format!("backup create {path}")).await;
+        assert_eq!(source.run_ok(&format!("backup create {path} --keep 1")).await.stderr, "");
+        let target = Site::start(1, &[]).await;
         target.run_ok(&format!("backup restore {path}")).await;
-        assert_eq!(target.visible("t", 0).await, output);
-        assert_eq!(
-            offset(&target, "copier").await,
-            Some(position),
-            "the offset does not match the output"
-        );
+        eventually("the output is readable", async || {
+            (target.visible("t", 0).await == output).then_some(())
+        })
+        .await;
+        let offsets = (offset(&target, "copier").await, offset(&target, "new").await);
+        assert_eq!(offsets, (Some(position), Some(4)));
         unrelated.abort().await;
     }
 }
@@ -108,21 +75,34 @@ async fn a_point_in_time_restore_takes_the_offsets_of_a_backup_whose_output_it_h
         copier.copy(&source).await;
         source.run_ok(&format!("backup create {path}")).await;
     }
+    // The first backup's moment is later than these times, so the groups go back on their own.
     for (until, output, position) in [(15, "1", 1), (35, "1 2 3", 3), (45, "1 2 3 4", 5)] {
-        let restored = target.run_ok(&format!("backup restore {path} --until {until}")).await;
-        assert_eq!(
-            restored.plan_contains("moves 1 group (copier) back"),
-            until < 45,
-            "{restored:?}"
-        );
+        let time = protocol::timestamp::to_text(until);
+        let restore = format!("backup restore {path} --until {time} --rewind-groups");
+        let restored = target.run_ok(&restore).await;
         assert_eq!(target.visible("t", 0).await, output);
-        assert_eq!(offset(&target, "copier").await, Some(position));
+        let found = offset(&target, "copier").await;
+        assert_eq!(found, Some(position), "the offset does not match the output");
+        let is_moved = restored.plan_contains("moves 1 group (copier) back");
+        assert_eq!(is_moved, until < 45, "{restored:?}");
+    }
+    let restore = format!("backup restore {path} --latest-offsets typo");
+    target.run_failing(&restore, 3, "no offsets of group").await;
+
+    // The group is ahead of the output at an earlier time, and only the user may move it back.
+    target.run_ok("topic delete t --yes").await;
+    let restore = format!("backup restore {path} --until {}", protocol::timestamp::to_text(35));
+    target.run_failing(&restore, 5, "group copier").await;
+    assert_eq!(target.topic("t").await, None);
+    for (flag, position) in [("--accept-loss offsets", 5), ("--rewind-groups", 3)] {
+        target.run_ok(&format!("{restore} {flag}")).await;
+        assert_eq!(offset(&target, "copier").await, Some(position), "{flag}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mirror_advances_offsets_only_with_their_output() {
-    let (source, target) = Site::pair().await;
+    let (mut source, target) = Site::pair().await;
     let mut copier = Copier::start(&source).await;
     let mut unrelated = source.transactional_producer("unrelated").await;
     unrelated.produce("t", 0, &["open"]).await;
@@ -131,19 +111,15 @@ async fn a_mirror_advances_offsets_only_with_their_output() {
     assert!(stderr.contains("committed transactions that are missing from t-0"), "{stderr}");
     assert_eq!(offset(&target, "copier").await, Some(1));
 
-    // The new group gets its first offset in a round that has also read the copier's.
-    source.commit("new", "in", 0, 4).await;
+    // A running mirror copies the output from behind the open transaction, and then the offset.
     let _mirror = target.spawn(&source.mirror_command(""));
-    assert_eq!(eventually("the group is copied", async || offset(&target, "new").await).await, 1);
-    assert_eq!(
-        (target.visible("t", 0).await.as_str(), offset(&target, "copier").await),
-        ("", Some(1))
-    );
-
-    unrelated.abort().await;
     eventually("the offsets are copied", async || {
         offset(&target, "copier").await.filter(|it| *it == 2)
     })
     .await;
+    assert_eq!(target.visible("t", 0).await, "");
+    source.cluster.kill(0);
+    target.run_ok("mirror promote --force").await;
+    target.wait_for_stable_offset(4).await;
     assert_eq!(target.visible("t", 0).await, "1");
 }

@@ -59,8 +59,8 @@ async fn start_with_two_producers(
 }
 
 /// Commits a transaction of three large records and a small one to a partition, and leaves another
-/// one open before the small one. A mirror needs several requests for the large ones, and then
-/// cannot read on.
+/// one open before the small one. `mirror --once` needs several requests for the large ones, and
+/// then cannot read on.
 async fn write_large(partition: i32, a: &mut TransactionalProducer, b: &mut TransactionalProducer) {
     for _ in 0..3 {
         a.produce("t", partition, &[&format!("large {}", "x".repeat(300_000))]).await;
@@ -96,6 +96,7 @@ async fn a_point_in_time_restore_ends_before_all_overlapping_transactions() {
     source.run_ok(&format!("backup create {path}")).await;
 
     for until in [35, 55, 75, 90] {
+        let until = protocol::timestamp::to_text(until);
         let line = format!("backup restore {path} --until {until} --latest-offsets reader");
         let restored = target.run_ok(&line).await;
         assert!(restored.plan_contains("t-0 ends at offset 3 instead of"), "{restored:?}");
@@ -105,7 +106,8 @@ async fn a_point_in_time_restore_ends_before_all_overlapping_transactions() {
         assert_eq!((copy.partitions[0].end, copy.groups[&("reader".into(), 0)].0), (3, 3));
         assert_eq!(target.get("/v1/queues/q").await["partitions"][0]["start_offset"], 3);
     }
-    let restored = target.run_ok(&format!("backup restore {path} --until 100")).await;
+    let restored =
+        target.run_ok(&format!("backup restore {path} --until 1970-01-01T00:00:00.1Z")).await;
     assert_eq!((restored.stderr.as_str(), &restored.result["records"]), ("", &json!(7)));
     assert_eq!(target.visible("t", 0).await, "whole before a1 between b1 a2 c1 b2 c2");
     target.run_ok(&format!("backup restore {path}")).await;
@@ -113,7 +115,7 @@ async fn a_point_in_time_restore_ends_before_all_overlapping_transactions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_that_spans_an_open_one_waits_for_the_next_backup_or_pass() {
+async fn a_transaction_that_spans_an_open_one_is_in_the_backup_and_waits_for_the_next_pass() {
     let (source, restored, mut a, mut b) = start_with_two_producers("-p 1").await;
     let (_dir, path) = backup_dir();
     let mirrored = Site::start(1, &[]).await;
@@ -123,28 +125,27 @@ async fn a_transaction_that_spans_an_open_one_waits_for_the_next_backup_or_pass(
     a.produce("t", 0, &["credit"]).await;
     a.commit().await;
     source.await_markers(5).await;
-    let copy = async || {
+    let copy = async |restored: &Site| {
         let create = format!("backup create {path}");
         let once = source.mirror_command("--once");
-        let outputs = tokio::join!(source.run_ok(&create), mirrored.run_ok(&once));
+        let (backup, pass) = tokio::join!(source.run_ok(&create), mirrored.run_ok(&once));
+        assert_eq!(backup.stderr, "");
         restored.run_ok(&format!("backup restore {path}")).await;
-        [outputs.0.stderr, outputs.1.stderr]
+        pass.stderr
     };
-    for stderr in copy().await {
-        let cause = "a transaction is open at offset 2 (transactional id b)";
-        assert!(
-            stderr.contains(&format!("t-0: offsets 1 to 4 are left out, because {cause}")),
-            "{stderr}"
-        );
-    }
-    for target in [&restored, &mirrored] {
-        assert_eq!(target.visible("t", 0).await, "plain");
-        assert_eq!(target.partition("t", 0).await.end, 1);
-    }
+    let stderr = copy(&restored).await;
+    let cause = "a transaction is open at offset 2 (transactional id b)";
+    let warning = format!("t-0: offsets 1 to 4 are left out, because {cause}");
+    assert!(stderr.contains(&warning), "{stderr}");
+    assert_eq!(mirrored.visible("t", 0).await, "plain");
+    assert_eq!(mirrored.partition("t", 0).await.end, 1);
+    restored.wait_for_stable_offset(6).await;
+    assert_eq!(restored.visible("t", 0).await, "plain debit credit");
 
     b.commit().await;
     source.await_markers(6).await;
-    assert_eq!(copy().await, ["", ""]);
+    let restored = Site::start(1, &[]).await;
+    assert_eq!(copy(&restored).await, "");
     assert_eq!(source.run_ok(&format!("backup verify {path}")).await.result["records"], 4);
     for target in [&restored, &mirrored] {
         assert_copied(&source, target, "t").await;
@@ -157,7 +158,7 @@ async fn a_transaction_of_several_requests_is_hidden_until_another_mirror_comple
         start_with_two_producers("-p 1 -c segment.bytes=65536").await;
     write_large(0, &mut a, &mut b).await;
     let mirror = target.spawn(&source.mirror_command("--session-timeout 1s"));
-    target.wait_for_end_offset("t", 0, 3).await;
+    target.wait_for_end_offset("t", 0, 6).await;
     drop(mirror);
     target.cluster.terminate(0).await;
     target.cluster.start_node(0);
@@ -220,10 +221,10 @@ async fn a_copy_continues_if_the_source_has_lost_the_marker_that_it_waits_for() 
     b.commit().await;
     source.await_markers(7).await;
     source.produce("t", 0, "k=later").await;
-    source.run_ok("topic trim t -p 0 --before 7").await;
+    source.run_ok("topic trim t -p 0 --before 7 --yes").await;
     let stderr = target.run_ok(&source.mirror_command("--once")).await.stderr;
     assert!(stderr.contains("t-0 may show part of a transaction"), "{stderr}");
-    assert_eq!(target.visible("t", 0).await, "large large large later");
+    assert_eq!(target.visible("t", 0).await, "later");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -243,22 +244,22 @@ async fn producers_that_always_overlap_lose_only_their_unfinished_transactions()
         producers.swap(0, 1);
         whole.extend([number.to_string(), number.to_string()]);
     }
-    // The last committed transaction ends after the first record of the open one.
-    whole.truncate(whole.len() - 2);
-    whole.sort();
     let create = format!("backup create {path}");
     let once = source.mirror_command("--once");
     tokio::join!(source.run_ok(&create), mirrored.run_ok(&once));
     mirrored.run_ok("mirror promote --force").await;
     let restore = format!("backup restore {path}");
-    for _repeated in 0..2 {
-        assert!(restored.run_ok(&restore).await.plan_contains("aborts 1 unfinished transaction"));
-    }
-    for target in [&restored, &mirrored] {
+    assert!(restored.run_ok(&restore).await.plan_contains("aborts 1 transaction"));
+    let repeated = restored.run_ok(&restore).await;
+    assert!(!repeated.plan_contains("aborts"), "{repeated:?}");
+    // A single pass lacks the last committed transaction, which ends behind the open one.
+    for (target, count) in [(&restored, whole.len()), (&mirrored, whole.len() - 2)] {
         let records = target.partition("t", 0).await.records;
         let mut values: Vec<_> = records.iter().map(|it| it["value"].as_str().unwrap()).collect();
+        let mut expected = whole[..count].to_vec();
         values.sort_unstable();
-        assert_eq!(values, whole);
+        expected.sort();
+        assert_eq!(values, expected);
     }
 
     producers[0].commit().await;
@@ -267,7 +268,7 @@ async fn producers_that_always_overlap_lose_only_their_unfinished_transactions()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cut_that_splits_a_transaction_between_partitions_is_reported() {
+async fn a_cut_that_splits_a_transaction_between_partitions_needs_consent() {
     let (source, target, mut a, mut b) = start_with_two_producers("-p 2").await;
     let (_dir, path) = backup_dir();
     b.write_at(1, "open", 5).await;
@@ -277,17 +278,22 @@ async fn a_cut_that_splits_a_transaction_between_partitions_is_reported() {
     source.await_markers(2).await;
     let warning =
         "the cut is not consistent across partitions: transactions that are left out of t-1";
-    let create = format!("backup create {path}");
-    let stderr = source.run_ok(&create).await.stderr;
-    assert!(stderr.contains(warning), "{stderr}");
-    let dry_run = format!("backup restore {path} --dry-run");
-    assert!(target.run_ok(&dry_run).await.plan_contains(warning));
+    target.run_ok(&source.mirror_command("--once")).await;
+    target.run_failing("mirror promote --force", 5, "only some of its partitions").await;
+    target.run_ok("mirror promote --force --accept-loss transactions").await;
 
     b.abort().await;
     source.wait_for_end_offset("t", 1, 4).await;
-    assert_eq!(source.run_ok(&create).await.stderr, "");
+    assert_eq!(source.run_ok(&format!("backup create {path}")).await.stderr, "");
+    let target = Site::start(1, &[]).await;
     for (until, is_split) in [(10, false), (15, true), (25, false)] {
-        let plan = target.run_ok(&format!("{dry_run} --until {until}")).await;
+        let until = protocol::timestamp::to_text(until);
+        let mut restore = format!("backup restore {path} --dry-run --until {until}");
+        if is_split {
+            target.run_failing(&restore, 5, "no backup has an earlier moment").await;
+            restore += " --accept-loss transactions";
+        }
+        let plan = target.run_ok(&restore).await;
         assert_eq!(plan.plan_contains(warning), is_split, "{until}: {plan:?}");
     }
 }
@@ -302,7 +308,9 @@ async fn a_cut_in_a_compacted_range_is_reported() {
     source.await_markers(3).await;
     source.wait_for_compaction("t", 0).await;
     source.run_ok(&format!("backup create {path}")).await;
-    let cut = target.run_ok(&format!("backup restore {path} --until 15 --dry-run")).await;
+    let cut = target
+        .run_ok(&format!("backup restore {path} --until 1970-01-01T00:00:00.015Z --dry-run"))
+        .await;
     assert!(cut.plan_contains("not a past state of the partition"), "{cut:?}");
     assert_eq!(target.run_ok(&format!("backup restore {path}")).await.stderr, "");
     assert_eq!(target.visible("t", 0).await, "debit credit");

@@ -54,7 +54,7 @@ async fn a_write_after_a_mirror_is_killed_succeeds_and_is_detected_as_a_conflict
     // The source trims the offset that the other writer used, so comparing records cannot detect
     // that write.
     source.produce("t", 0, "k=3 k=4").await;
-    source.run_ok("topic trim t -p 0 --before 3").await;
+    source.run_ok("topic trim t -p 0 --before 3 --yes").await;
     target.run_failing(&source.mirror_command("--once"), 5, "another writer").await;
     target.run_ok(&source.mirror_command("--once --adopt t")).await;
     assert_eq!(target.partition("t", 0).await.end, 4);

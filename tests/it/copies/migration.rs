@@ -16,8 +16,11 @@ impl Site {
     }
 
     async fn trim(&self, topic: &str, offset: u64) {
-        self.call(&format!("POST /v1/topics/{topic}/partitions/0/trim"), json!({"offset": offset}))
-            .await;
+        self.call(
+            &format!("POST /v1/topics/{topic}/partitions/0/trim?accept_loss=true"),
+            json!({"offset": offset}),
+        )
+        .await;
     }
 }
 
@@ -75,7 +78,7 @@ async fn a_cutover_follows_a_reset_of_a_queue_and_asks_about_that_of_a_group() {
     source.run_ok("queue create q -t t").await;
     let reset =
         |offset: u64| json!({"offsets": [{"topic": "t", "partition": 0, "offset": offset}]});
-    source.call("POST /v1/queues/q/reset", reset(2)).await;
+    source.call("POST /v1/queues/q/reset?accept_loss=true", reset(2)).await;
     target.run_ok(&source.migration_command("--once")).await;
     let wait_for_start = async |offset: u64| {
         eventually("the queue has the source's start offset", async || {
@@ -90,7 +93,8 @@ async fn a_cutover_follows_a_reset_of_a_queue_and_asks_about_that_of_a_group() {
     source.call("POST /v1/queues/q/reset", reset(1)).await;
     source.produce("t", 0, "d=4").await;
     target.run_failing(&source.migration_command("promote"), 5, "--later-offsets").await;
-    target.run_ok(&source.migration_command("promote --later-offsets rewind")).await;
+    let output = target.run_ok(&source.migration_command("promote --later-offsets rewind")).await;
+    assert!(output.plan_contains(r#"~ group "g": rewind"#), "{output:?}");
     assert_copied(&source, &target, "t").await;
     wait_for_start(1).await;
 }
@@ -232,8 +236,8 @@ async fn a_deleted_group_is_treated_like_a_reset_one_and_excluded_ones_stay_behi
     };
     source.run_ok("queue create gone -t t").await;
     target.run_ok(&command("--once")).await;
-    source.call("DELETE /v1/groups/deleted", Value::Null).await;
-    source.call("DELETE /v1/queues/gone", Value::Null).await;
+    source.call("DELETE /v1/groups/deleted?accept_loss=true", Value::Null).await;
+    source.call("DELETE /v1/queues/gone?accept_loss=true", Value::Null).await;
     target.run_failing(&command("promote"), 5, "that the source lacks").await;
     let promoted = target.run_ok(&command("promote --later-offsets rewind")).await;
     assert!(promoted.stderr.contains("no such share group"), "{promoted:?}");

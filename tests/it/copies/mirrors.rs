@@ -28,7 +28,7 @@ async fn a_mirror_recognizes_its_copy_after_compaction_and_retention() {
         source.wait_for_compaction(topic, 0).await;
         source.run_ok(&format!("topic alter {topic} --delete max.compaction.lag.ms")).await;
     }
-    target.run_ok(&format!("topic trim {aged} -p 0 --before 1")).await;
+    target.run_ok(&format!("topic trim {aged} -p 0 --before 1 --yes")).await;
 
     target.run_ok(&mirror).await;
     assert_copied(&source, &target, &compacted).await;
@@ -50,7 +50,7 @@ async fn a_mirror_rejects_a_recreated_topic_and_leaves_its_copy_unchanged() {
     source.produce("t", 0, "a=1 b=2 c=3 d=4 e=5 f=6").await;
     source.produce("t", 1, "a=1").await;
     source.commit("g", "t", 0, 6).await;
-    source.run_ok("topic trim t -p 0 --before 3").await;
+    source.run_ok("topic trim t -p 0 --before 3 --yes").await;
 
     target.run_failing(&source.mirror_command("--once"), 5, "deleted and created again").await;
     assert_eq!(target.topic("t").await, before);
@@ -63,7 +63,7 @@ async fn a_mirror_reports_offsets_trimmed_before_they_were_copied() {
     source.produce("t", 0, "k=0").await;
     target.run_ok(&source.mirror_command("--once")).await;
     source.produce("t", 0, "k=1 k=2 k=3 k=4 k=5 k=6 k=7 k=8").await;
-    source.run_ok("topic trim t -p 0 --before 7").await;
+    source.run_ok("topic trim t -p 0 --before 7 --yes").await;
 
     assert!(
         target
@@ -113,7 +113,7 @@ async fn a_mirror_survives_bootstrap_broker_loss_and_errors_in_other_topics() {
     let mut mirror = target.spawn(&source.mirror_command(""));
     target.wait_for_end_offset("deleted", 0, 1).await;
     source.run_ok("topic delete deleted --yes").await;
-    source.run_ok("topic add-partitions t --partitions 2").await;
+    source.run_ok("topic add-partitions t --partitions 2 --yes").await;
     source.run_ok("topic alter t -c retention.ms=-1").await;
     source.cluster.kill(0);
 

@@ -3,13 +3,16 @@
 
 mod access;
 mod backups;
+mod bank;
 pub mod basics;
 mod copiers;
 mod cuts;
 mod failover;
+mod groups;
 mod migration;
 mod mirrors;
 mod model;
+mod open_transactions;
 mod queues;
 mod restores;
 pub mod site;

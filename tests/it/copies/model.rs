@@ -112,7 +112,7 @@ impl Model {
     /// Creates a topic in the source, after deleting any existing topic of that name.
     async fn create(&mut self, topic: &'static str) {
         println!("create {topic}");
-        self.source.send(&format!("DELETE /v1/topics/{topic}"), Value::Null).await;
+        self.source.send(&format!("DELETE /v1/topics/{topic}?accept_loss=true"), Value::Null).await;
         let settings = if topic == "table" { COMPACTED } else { "" };
         let created =
             self.source.run_ok(&format!("topic create {topic} -p {PARTITIONS} {settings}")).await;
@@ -129,7 +129,10 @@ impl Model {
             for (partition, old) in previous.partitions.iter().enumerate() {
                 self.append(topic, partition, &vec![Some(0); old.len() + 1]).await;
                 self.source
-                    .run_ok(&format!("topic trim {topic} -p {partition} --before {}", old.len()))
+                    .run_ok(&format!(
+                        "topic trim {topic} -p {partition} --before {} --yes",
+                        old.len()
+                    ))
                     .await;
             }
         }
@@ -200,7 +203,7 @@ impl Model {
         let log = self.source.partition("events", partition).await;
         let offset = self.rng.random_range(log.start..=log.end);
         println!("trim events-{partition} to {offset}");
-        let line = format!("POST /v1/topics/events/partitions/{partition}/trim");
+        let line = format!("POST /v1/topics/events/partitions/{partition}/trim?accept_loss=true");
         self.source.call(&line, json!({"offset": offset})).await;
     }
 
@@ -219,7 +222,9 @@ impl Model {
         let hours = self.rng.random_range(1..1000_u64);
         println!("alter {topic}");
         let change = json!({"retention.ms": (hours * 3_600_000).to_string()});
-        self.source.call(&format!("PATCH /v1/topics/{topic}/config"), change).await;
+        self.source
+            .call(&format!("PATCH /v1/topics/{topic}/config?accept_loss=true"), change)
+            .await;
     }
 
     async fn write_to_target(&mut self, topic: &'static str, partition: usize) {
@@ -328,7 +333,7 @@ impl Model {
                 self.delete_from_target(topic).await;
             }
         }
-        self.copy(&format!("backup restore {backup}"), &state, true).await;
+        self.copy(&format!("backup restore {backup} --accept-loss offsets"), &state, true).await;
     }
 
     async fn mirror(&mut self) {
@@ -340,7 +345,7 @@ impl Model {
 
     async fn delete_from_target(&mut self, topic: &'static str) {
         println!("  delete the target's {topic}");
-        self.target.send(&format!("DELETE /v1/topics/{topic}"), Value::Null).await;
+        self.target.send(&format!("DELETE /v1/topics/{topic}?accept_loss=true"), Value::Null).await;
         self.target_history.remove(topic);
     }
 
@@ -395,8 +400,9 @@ impl Model {
             if after.as_ref().is_some_and(grew) || output.is_some() {
                 self.target_history.insert(topic, writes.clone());
             }
-            if output.is_some() {
-                assert_equal(original, before[topic].as_ref(), &after.unwrap(), topic);
+            if let Some(output) = &output {
+                let is_kept = output.plan_contains("group g keeps its position");
+                assert_equal(original, before[topic].as_ref(), &after.unwrap(), topic, is_kept);
             }
         }
         for topic in rejected {
@@ -436,7 +442,8 @@ fn assert_unchanged(before: Option<&Topic>, after: Option<&Topic>, name: &str) {
     assert_eq!(after, before, "the refused topic {name} was changed");
 }
 
-fn assert_equal(original: &Topic, before: Option<&Topic>, copy: &Topic, name: &str) {
+/// `is_kept` tells whether the command has reported that it leaves a group behind the source.
+fn assert_equal(original: &Topic, before: Option<&Topic>, copy: &Topic, name: &str, is_kept: bool) {
     let mut expected = original.content();
     let mut groups = before.map(|it| it.groups.clone()).unwrap_or_default();
     // An older backup does not bring back what the copy has already trimmed.
@@ -447,7 +454,8 @@ fn assert_equal(original: &Topic, before: Option<&Topic>, copy: &Topic, name: &s
     assert_eq!(copy.content(), expected, "topic {name} differs from its source");
     for (key, (offset, metadata)) in &original.groups {
         let offset = original.partitions[usize::try_from(key.1).unwrap()].end.min(*offset);
-        if groups.get(key).is_none_or(|(previous, _)| *previous <= offset) {
+        let stays = is_kept && groups.contains_key(key) && groups.get(key) == copy.groups.get(key);
+        if !stays && groups.get(key).is_none_or(|(previous, _)| *previous <= offset) {
             groups.insert(key.clone(), (offset, metadata.clone()));
         }
     }

@@ -42,7 +42,7 @@ async fn a_restored_queue_resumes_at_its_first_unfinished_record() {
     target.commit("q", "dead", 0, 0).await;
     target.run_failing(&restore, 5, "a consumer group of that name").await;
     assert!(target.topic("t").await.is_none());
-    target.run_ok("group delete q").await;
+    target.run_ok("group delete q --yes").await;
     target.run_ok(&restore).await;
     assert_eq!(settings(&target).await, settings(&source).await);
     finish(&target, 1).await;
@@ -278,7 +278,7 @@ async fn no_finished_job_runs_again_after_a_failover_or_a_failback() {
     source.run_ok("queue delete q --yes").await;
     assert!(target.run_ok(&once).await.plan_contains("- queue q"));
     assert_eq!(target.get("/v1/queues").await["queues"].as_array().unwrap().len(), 1);
-    target.call("DELETE /v1/queues/own", Value::Null).await;
+    target.call("DELETE /v1/queues/own?accept_loss=true", Value::Null).await;
 
     source.call("PUT /v1/queues/q", json!({ "topics": ["t"] })).await;
     settle(&source, "ack", &receive_all(&source).await[2..], json!({})).await;

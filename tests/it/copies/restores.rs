@@ -43,7 +43,7 @@ async fn a_restore_reports_the_trimmed_records_that_it_cannot_put_back() {
     site.run_ok("topic create t").await;
     site.produce("t", 0, "a=1 b=2 c=3").await;
     site.run_ok(&format!("backup create {location}")).await;
-    site.run_ok("topic trim t -p 0 --before 2").await;
+    site.run_ok("topic trim t -p 0 --before 2 --yes").await;
     let (restore, offsets) =
         (format!("backup restore {location}"), "offsets 0 to 1 of partition 0");
 
@@ -130,22 +130,68 @@ async fn a_restore_that_ends_inside_a_batch_can_be_repeated_and_continued() {
             json!({"records": records}),
         )
         .await;
-    source.run_ok("topic trim t -p 0 --before 2").await;
+    source.run_ok("topic trim t -p 0 --before 2 --yes").await;
     source.commit("g", "t", 0, 9).await;
     source.run_ok(&format!("backup create {location}")).await;
 
     for expected in [3, 0] {
-        let ran = target.run_ok(&format!("backup restore {location} --until 1005")).await;
+        let ran = target
+            .run_ok(&format!("backup restore {location} --until 1970-01-01T00:00:01.005Z"))
+            .await;
         assert_eq!(ran.result["records"], expected);
     }
     let partial = target.topic("t").await.unwrap();
     assert_eq!(partial.partitions[0].records, source.partition("t", 0).await.records[..3]);
     assert_eq!(partial.groups[&("g".into(), 0)].0, 5);
     target
-        .run_failing(&format!("backup restore {location} --until 1004"), 5, "ends at offset 5")
+        .run_failing(
+            &format!("backup restore {location} --until 1970-01-01T00:00:01.004Z"),
+            5,
+            "ends at offset 5",
+        )
         .await;
     target.run_ok(&source.mirror_command("--once")).await;
     assert_copied(&source, &target, "t").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_advances_only_the_groups_and_queues_that_nobody_has_rewound() {
+    let (source, target) = Site::pair().await;
+    let (_dir, location) = backup_dir();
+    let restore = format!("backup restore {location}");
+    let back_up_at = async |offset: u64| {
+        source.produce("t", 0, "a=1 b=2 c=3").await;
+        source.commit("g", "t", 0, offset).await;
+        source.run_ok(&format!("queue reset q --to {offset} --execute --yes")).await;
+        source.run_ok(&format!("backup create {location}")).await;
+    };
+    let positions = async || {
+        let group = target.get("/v1/groups/g/offsets").await["offsets"][0]["offset"].take();
+        [group, target.get("/v1/queues/q").await["partitions"][0]["start_offset"].take()]
+    };
+    source.run_ok("topic create t -p 1").await;
+    source.run_ok("queue create q -t t").await;
+    for offset in [1, 4] {
+        back_up_at(offset).await;
+        target.run_ok(&restore).await;
+        assert_eq!(positions().await, [offset; 2]);
+    }
+
+    // That is the position in the first backup, which the target has left behind.
+    target.commit("g", "t", 0, 1).await;
+    target.run_ok("queue reset q --to 1 --execute --yes").await;
+    for is_newer in [false, true] {
+        if is_newer {
+            back_up_at(7).await;
+        }
+        target.run_failing(&restore, 5, "group g, queue q").await;
+        assert_eq!(target.partition("t", 0).await.end, 6);
+        let kept = target.run_ok(&format!("{restore} --accept-loss offsets")).await;
+        assert!(kept.plan_contains("group g keeps its position"), "{kept:?}");
+        assert_eq!(positions().await, [1; 2]);
+    }
+    target.run_ok(&format!("{restore} --rewind-groups")).await;
+    assert_eq!(positions().await, [7; 2]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -24,7 +24,7 @@ async fn a_copy_is_tiered_only_with_a_location_and_then_stays_tiered() {
         );
         assert_eq!(plain.topic("down").await.unwrap().config, json!({}));
     }
-    tiered.run_ok("topic delete down").await;
+    tiered.run_ok("topic delete down --yes").await;
     tiered.run_ok(&restore).await;
     let mut expected = json!({"remote.storage.enable": "true", "local.retention.ms": "7200000"});
     assert_eq!(tiered.topic("down").await.unwrap().config, expected);
@@ -35,7 +35,7 @@ async fn a_copy_is_tiered_only_with_a_location_and_then_stays_tiered() {
     tiered.wait_for_end_offset("up", 0, 1).await;
     assert_copied(&plain, &tiered, "up").await;
     tiered.run_ok(&format!("topic alter up {TIERED}")).await;
-    plain.run_ok("topic alter up -c retention.ms=9000000").await;
+    plain.run_ok("topic alter up -c retention.ms=9000000 --yes").await;
     expected["retention.ms"] = json!("9000000");
     eventually("only the retention follows", async || {
         (tiered.topic("up").await?.config == expected).then_some(())
@@ -45,9 +45,9 @@ async fn a_copy_is_tiered_only_with_a_location_and_then_stays_tiered() {
 
     let once = plain.mirror_command("--once --topics up");
     assert!(!tiered.run_ok(&once).await.plan_contains("~"), "the settings have settled");
-    plain.run_ok("topic alter up -c retention.ms=3600000").await;
+    plain.run_ok("topic alter up -c retention.ms=3600000 --yes").await;
     assert!(tiered.run_ok(&once).await.plan_contains("local.retention.ms is reset"));
-    plain.run_ok("topic alter up -c cleanup.policy=compact").await;
+    plain.run_ok("topic alter up -c cleanup.policy=compact --yes").await;
     assert!(format!("{:?}", tiered.run(&once).await).contains("its copy is tiered"));
     let config = tiered.topic("up").await.unwrap().config;
     assert_eq!(config, json!({"remote.storage.enable": "true", "retention.ms": "3600000"}));

@@ -46,16 +46,31 @@ async fn assert_offsets(site: &Site, offsets: &[u64], end: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_has_only_committed_records_and_ends_at_an_open_transaction() {
+async fn a_restore_announces_an_abort_only_where_it_writes() {
+    let source = Site::start(1, &[]).await;
+    let (_dir, path) = backup_dir();
+    let _open = source.write_transactions().await;
+    source.run_ok(&format!("backup create {path}")).await;
+    let restore = format!("backup restore {path} --dry-run");
+    let intact = source.run_ok(&format!("{restore} --rewind-groups")).await;
+    assert!(intact.plan_contains("has lost no records"), "{intact:?}");
+    assert!(!intact.plan_contains("aborts"), "{intact:?}");
+    let beside = source.run_ok(&format!("{restore} --topic t --as copy")).await;
+    assert!(beside.plan_contains("aborts 1 transaction"), "{beside:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_has_only_committed_records_and_an_open_transaction_costs_no_other() {
     let (source, target) = Site::pair().await;
     let (_dir, path) = backup_dir();
     let create = format!("backup create {path}");
     let restore = format!("backup restore {path}");
     let mut producer = source.write_transactions().await;
-    let stderr = source.run_ok(&create).await.stderr;
-    assert!(stderr.contains("t-0: offsets 4 to 5 are left out"), "{stderr}");
-    target.run_ok(&restore).await;
-    assert_offsets(&target, &[0], 4).await;
+    assert_eq!(source.run_ok(&create).await.stderr, "");
+    let early = Site::start(1, &[]).await;
+    assert!(early.run_ok(&restore).await.plan_contains("aborts 1 transaction"));
+    early.wait_for_stable_offset(7).await;
+    assert_eq!(early.visible("t", 0).await, "committed plain");
 
     producer.commit().await;
     producer.produce("t", 0, &["aborted at the end"]).await;
@@ -72,7 +87,7 @@ async fn a_backup_has_only_committed_records_and_ends_at_an_open_transaction() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mirror_has_only_committed_records_and_an_open_transaction_prevents_promotion() {
+async fn a_single_pass_ends_at_an_open_transaction_which_prevents_promotion() {
     let (source, target) = Site::pair().await;
     let mut producer = source.write_transactions().await;
     let stderr = target.run_ok(&source.mirror_command("--once")).await.stderr;
@@ -82,10 +97,13 @@ async fn a_mirror_has_only_committed_records_and_an_open_transaction_prevents_pr
     target.run_failing(&promote, 5, "t-0 has an open transaction at offset 4").await;
 
     let mirror = target.spawn(&source.mirror_command(""));
-    target.wait_for_status("t", |it| it["state"] == "mirroring" && it["lag_records"] == 2).await;
+    target.wait_for_end_offset("t", 0, 6).await;
+    target.wait_for_status("t", |it| it["state"] == "mirroring" && it["lag_records"] == 0).await;
+    assert_eq!(target.visible("t", 0).await, "committed");
     producer.abort().await;
     target.wait_for_end_offset("t", 0, 7).await;
-    assert_offsets(&target, &[0, 5], 7).await;
+    assert_offsets(&target, &[0, 4, 5], 7).await;
+    assert_eq!(target.visible("t", 0).await, "committed plain");
     assert_eq!(mirror.terminate().await, Some(0));
     target.run_ok(&promote).await;
     assert_copied(&source, &target, "t").await;

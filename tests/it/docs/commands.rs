@@ -370,6 +370,7 @@ async fn the_discard_example_accepts_a_loss() {
     let commands = commands(&read("docs/operate/repair.md"));
     let command = commands.iter().find(|it| it.contains("topic discard")).unwrap();
     let line = command.replace("ottla ", "").replace("orders", "t").replace("300", "2");
+    let line = format!("{} --yes", line.replace(" --yes", ""));
     assert_eq!(site.run_ok(&line).await.result["last_offset"], 3);
 }
 

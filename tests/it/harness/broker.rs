@@ -126,6 +126,7 @@ impl Member {
             member: self.id.clone(),
             wait,
             bytes_max: 1 << 20,
+            records_max: u64::MAX,
             confirmation: self.confirmation(),
             gaps: Gaps::REPORT,
         };

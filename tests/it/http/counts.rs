@@ -76,7 +76,11 @@ async fn counts_and_distances_follow_the_committed_records() {
 
     let taken = http.receive(30).await;
     http.settle("ack", &taken).await;
-    http.call("POST topics/t/partitions/0/trim", json!({ "offset": offsets[500] })).await;
+    http.call(
+        "POST topics/t/partitions/0/trim?accept_loss=true",
+        json!({ "offset": offsets[500] }),
+    )
+    .await;
     let counts = http.describe().await["counts"].take();
     assert_eq!(
         (&counts["expired_total"], &counts["ready"]),
@@ -93,7 +97,7 @@ async fn a_marker_is_neither_a_ready_job_nor_a_lost_one() {
     assert_eq!(http.describe().await["counts"]["ready"], 1);
     http.settle("ack", &http.receive(1).await).await;
     assert_eq!(http.describe().await["counts"]["ready"], 0);
-    http.call("POST topics/t/partitions/0/trim", json!({ "offset": 2 })).await;
+    http.call("POST topics/t/partitions/0/trim?accept_loss=true", json!({ "offset": 2 })).await;
     assert_eq!(http.describe().await["counts"]["expired_total"], 0);
     cluster.stop().await;
 }
@@ -107,7 +111,7 @@ async fn a_count_that_starts_inside_a_compacted_batch_is_exact() {
     http.call("POST topics/t/records", json!({ "records": records })).await;
     assert_eq!(count(&http, "").await, (0, 1000));
     let settings = json!({ "cleanup.policy": "compact", "max.compaction.lag.ms": "200" });
-    http.call("PATCH topics/t/config", settings).await;
+    http.call("PATCH topics/t/config?accept_loss=true", settings).await;
     let remaining = eventually("the counts follow the compaction", async || {
         let page = http.0.json("/v1/topics/t/partitions/0/records?offset=earliest").await;
         let remaining = page["records"].as_array()?.clone();

@@ -271,6 +271,35 @@ async fn every_read_path_decodes_records_with_their_schemas() {
 }
 
 #[tokio::test]
+async fn a_decoded_search_fetches_no_match_again() {
+    let registry = StandIn::start().await;
+    let credentials = credentials_file();
+    let path = credentials.path().to_str().unwrap();
+    let node =
+        Node::start(&["--schema-registry", &registry.url, "--schema-registry-credentials", path])
+            .await;
+    let key = framed(2, b"\x06ada");
+    let values = [framed(1, &[34, 2]), b"plain".to_vec(), framed(99, b"?")];
+    node.create("t", &values.map(|value| base64_record(Some(&key), &value))).await;
+    let has_fetched = async || {
+        let metrics = node.get("/metrics", "*/*").await.text().await.unwrap();
+        let route = "/v1/topics/{topic}/partitions/{partition}/records";
+        metrics.lines().any(|line| line.contains(route) && line.contains("GET"))
+    };
+    let mut found = Vec::new();
+    for format in ["json", "%k %v\n"] {
+        found.push((format, node.run_cli(&["search", "t", "ada", "--decode", "-f", format]).await));
+    }
+    assert!(!has_fetched().await);
+    for (format, (_, stdout, stderr)) in found {
+        let consumed = node.run_cli(&["consume", "t", "--decode", "-n", "3", "-f", format]).await;
+        assert_eq!(stdout, consumed.1, "{stderr}");
+        assert_eq!(stderr.contains("(schema 99) is shown as bytes"), format != "json", "{stderr}");
+    }
+    assert!(has_fetched().await);
+}
+
+#[tokio::test]
 async fn json_values_are_returned_as_json_and_a_registry_is_optional() {
     let node = Node::start(&[]).await;
     let deep = "[".repeat(200) + &"]".repeat(200);

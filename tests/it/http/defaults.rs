@@ -79,7 +79,9 @@ async fn a_group_is_told_once_about_records_that_were_removed_before_it_read_the
     let mut next = join(&client, json!({})).await;
     assert_eq!(poll(&client, &mut next).await, [0]);
     client.produce("t", &["b", "c", "d"]).await;
-    client.call("POST /v1/topics/t/partitions/0/trim", &json!({ "offset": 3 })).await;
+    client
+        .call("POST /v1/topics/t/partitions/0/trim?accept_loss=true", &json!({ "offset": 3 }))
+        .await;
     let (status, error) = send(client.get(&next)).await;
     assert_eq!((status, &error["error_code"]), (416, &json!(41601)), "{error}");
     assert!(error["message"].as_str().unwrap().contains("offsets 1 to 2 of t-0"), "{error}");
@@ -180,7 +182,9 @@ async fn a_group_without_a_commit_is_told_about_removed_records_too() {
     client.call(&format!("DELETE {MEMBER}"), &Value::Null).await;
     assert_eq!(committed(&client).await, [0, 0]);
     client.produce_numbers("t", 2, 0..4).await;
-    client.call("POST /v1/topics/t/partitions/1/trim", &json!({ "offset": 1 })).await;
+    client
+        .call("POST /v1/topics/t/partitions/1/trim?accept_loss=true", &json!({ "offset": 1 }))
+        .await;
     let next = join(&client, json!({})).await;
     let (_, error) = send(client.get(&format!("{next}&wait_ms=30000"))).await;
     assert!(error.to_string().contains("offsets 0 to 0 of t-1"), "{error}");

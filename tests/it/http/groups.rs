@@ -224,12 +224,22 @@ async fn offsets_are_committed_by_members_or_by_clients_of_an_empty_group() {
     assert_eq!(put(json!({ "offsets": [] })).await.0, 400);
     let offsets = client.json("/v1/groups/g/offsets").await;
     assert_eq!(offsets_by_partition(&offsets), BTreeMap::from([(0, 7), (1, 3)]));
-    let (status, _) =
-        send_json(&client, Method::DELETE, "/v1/groups/g/offsets?partitions=t:0", json!({})).await;
+    let (status, _) = send_json(
+        &client,
+        Method::DELETE,
+        "/v1/groups/g/offsets?partitions=t:0&accept_loss=true",
+        json!({}),
+    )
+    .await;
     assert_eq!(status, 204);
     let offsets = client.json("/v1/groups/g/offsets?partitions=t:0,t:1").await;
     assert_eq!(offsets_by_partition(&offsets), BTreeMap::from([(1, 3)]));
-    assert_eq!(send_json(&client, Method::DELETE, "/v1/groups/g/offsets", json!({})).await.0, 204);
+    assert_eq!(
+        send_json(&client, Method::DELETE, "/v1/groups/g/offsets?accept_loss=true", json!({}))
+            .await
+            .0,
+        204
+    );
     assert_eq!(offsets_by_partition(&client.json("/v1/groups/g/offsets").await), BTreeMap::new());
     cluster.stop().await;
 }
@@ -251,17 +261,19 @@ async fn group_offsets_can_be_reset_and_the_reset_previewed() {
         (json!({ "shift": 3 }), 7),
         (json!({ "shift": -100 }), 0),
         (json!({ "offset": 1000 }), 10),
-        (json!({ "timestamp": 4500 }), 5),
+        (json!({ "timestamp": "1970-01-01T00:00:04.5Z" }), 5),
         (json!({ "timestamp": "1970-01-01T00:00:08Z" }), 8),
         (json!({ "duration": "PT1H" }), 10),
     ];
     let mut previous = Value::Null;
     for (to, expected) in rows {
         for dry_run in [true, false] {
-            let (status, body) =
-                reset(json!({ "to": to, "topics": ["t"], "dry_run": dry_run })).await;
+            let path = format!("/v1/groups/g/reset?accept_loss={}", !dry_run);
+            let request = json!({ "to": to, "topics": ["t"], "dry_run": dry_run });
+            let (status, mut body) = send_json(&client, Method::POST, &path, request).await;
             let row = json!({ "topic": "t", "partition": 0, "from": previous, "to": expected });
             assert_eq!(status, 200, "{to}: {body}");
+            assert_eq!(body.as_object_mut().unwrap().remove("impact").is_some(), dry_run, "{to}");
             assert_eq!(body, json!({ "dry_run": dry_run, "offsets": [row] }), "{to}");
         }
         previous = json!(expected);
@@ -383,7 +395,7 @@ async fn a_member_can_seek_to_any_offset_in_its_assigned_partitions() {
     let path = format!("{}/positions", member.path);
     for (to, expected) in [
         (json!(4), Some("4")),
-        (json!("@6500"), Some("7")),
+        (json!("@1970-01-01T00:00:06.5Z"), Some("7")),
         (json!("earliest"), Some("0")),
         (json!("latest"), None),
     ] {

@@ -84,3 +84,17 @@ async fn an_early_refusal_reaches_a_client_that_asked_for_an_upgrade() {
     drop(socket);
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn closing_the_sending_side_ends_a_long_poll_without_a_response() {
+    let (cluster, _) = start_one_node("t", 1).await;
+    let mut socket = TcpStream::connect(cluster.address(0)).await.unwrap();
+    let head = "GET /v1/topics/t/partitions/0/records?offset=0&wait_ms=30000 HTTP/1.1\r\n\
+                Host: localhost\r\n\r\n";
+    socket.write_all(head.as_bytes()).await.unwrap();
+    socket.shutdown().await.unwrap();
+    let mut response = String::new();
+    socket.read_to_string(&mut response).await.unwrap();
+    assert_eq!(response, "");
+    cluster.stop().await;
+}

@@ -17,6 +17,7 @@ pub mod mistakes;
 pub mod native;
 pub mod openapi;
 pub mod proxies;
+mod quiet_partitions;
 pub mod records;
 pub mod recreated;
 pub mod request_keys;

@@ -282,14 +282,14 @@ async fn a_read_offset_can_be_specified_in_several_ways() {
         ("4", "4"),
         ("-3", "7"),
         ("-100", "0"),
-        ("@4500", "5"),
+        ("@1970-01-01T00:00:04.5Z", "5"),
         ("@1970-01-01T00:00:08Z", "8"),
     ];
     for (offset, first) in rows {
         let page = client.json(&format!("{path}?offset={offset}&max_records=1")).await;
         assert_eq!(values(&page), [first], "{offset}");
     }
-    for offset in ["latest", "10", "@10000"] {
+    for offset in ["latest", "10", "@1970-01-01T00:00:10Z"] {
         let page = client.json(&format!("{path}?offset={offset}")).await;
         assert_eq!((values(&page).len(), &page["next_offset"]), (0, &json!(10)), "{offset}");
     }

@@ -13,7 +13,7 @@ const RESETS: &str = "auto_offset_reset=earliest";
 
 /// Replaces the topic by one with `count` records, whose values start at 100.
 async fn recreate(client: &Client, count: u64) {
-    client.call("DELETE /v1/topics/t", &Value::Null).await;
+    client.call("DELETE /v1/topics/t?accept_loss=true", &Value::Null).await;
     client.create_topic("t", json!({ "partitions": 1 })).await;
     client.produce_numbers("t", 1, 100..100 + count).await;
 }
@@ -50,7 +50,9 @@ async fn a_resumed_stream_fails_or_starts_again() {
     }
 
     let (id, _) = read_after(&client, PARTITION, "", 1).await;
-    client.call("POST /v1/topics/t/partitions/0/trim", &json!({ "offset": 4 })).await;
+    client
+        .call("POST /v1/topics/t/partitions/0/trim?accept_loss=true", &json!({ "offset": 4 }))
+        .await;
     assert_eq!(resume_status(&client, PARTITION, &id).await, 416);
     let mut events =
         EventReader::open(client.get(&format!("{PARTITION}?{RESETS}&last_event_id={id}"))).await;
@@ -94,7 +96,7 @@ async fn an_old_event_id_does_not_undo_a_reset() {
             .await;
         };
         if deletes_group {
-            when_empty("DELETE /v1/groups/g", Value::Null).await;
+            when_empty("DELETE /v1/groups/g?accept_loss=true", Value::Null).await;
         }
         when_empty("POST /v1/groups/g/reset", json!({ "to": "earliest", "topics": ["t"] })).await;
         let value;

@@ -1,6 +1,7 @@
 //! Frame-level tests of the Kafka protocol, for cases that the third-party clients in
 //! `tests/clients` do not cover.
 
+mod fetch_limits;
 pub mod fetch_sessions;
 pub mod filtering;
 pub mod inbox;

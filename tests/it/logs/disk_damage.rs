@@ -170,7 +170,7 @@ async fn assert_all_records(cluster: &Cluster) {
 /// Moves the partition to one node, and reads it from there.
 async fn assert_complete_alone(cluster: &Cluster, node: usize) {
     let id = cluster.nodes[node].id.to_string();
-    ottla_json(cluster, 0, &["partition", "move", "t-0", "--to", &id, "--wait"]).await;
+    ottla_json(cluster, 0, &["partition", "move", "t-0", "--to", &id, "--wait", "--yes"]).await;
     assert_all_records(cluster).await;
 }
 
@@ -223,7 +223,7 @@ async fn a_move_keeps_the_intact_replicas_until_the_remaining_one_is_healed() {
     let mut cluster = start_with_records(3).await;
     ottla_json(&cluster, 0, &["config", "set", "repair-after-ms", "0"]).await;
     restart_damaged(&mut cluster, [&[], &[20], &[]]).await;
-    ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", "2"]).await;
+    ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", "2", "--yes"]).await;
     wait_for_log(&cluster, 1, "t-0: offsets 19 to 20 are damaged, and node ").await;
     let health = cluster.get(0, "/v1/cluster/health").await.unwrap();
     assert!(health["broken"][0].as_str().unwrap().ends_with("but healing is off"), "{health}");
@@ -249,7 +249,7 @@ async fn a_replica_whose_damaged_entries_the_others_have_purged_is_rebuilt_witho
     cluster.start_node(2);
     wait_for_log(&cluster, 2, "t-0 cannot be opened").await;
     cluster.wait_until_healthy().await;
-    ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", "3", "--wait"]).await;
+    ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", "3", "--wait", "--yes"]).await;
     let (_, body) = fetch_batch_at(&cluster, RECORDS).await;
     assert_eq!(body["records"][0]["value"], padded_value(RECORDS));
 }

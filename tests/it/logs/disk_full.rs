@@ -21,9 +21,14 @@ pub(super) struct SmallDisk(TempDir);
 impl SmallDisk {
     /// Mounts the file system. Returns `None` if mounting is not permitted.
     pub(super) fn mount() -> Option<Self> {
+        Self::mount_with("")
+    }
+
+    /// `options` are further mount options, each after a comma.
+    fn mount_with(options: &str) -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
         let mounted = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", &format!("size={DISK_BYTES}"), "tmpfs"])
+            .args(["-t", "tmpfs", "-o", &format!("size={DISK_BYTES}{options}"), "tmpfs"])
             .arg(dir.path())
             .output();
         match mounted {
@@ -120,6 +125,37 @@ pub(super) async fn wait_for_writes(cluster: &Cluster, topic: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_starts_on_a_disk_without_inodes_and_reports_it_as_full() {
+    let Some(disk) = SmallDisk::mount_with(",nr_inodes=500") else {
+        eprintln!("skipped: a small file system cannot be mounted here (needs root)");
+        return;
+    };
+    let mut cluster = start_on_disk(&disk, 8 << 20).await;
+    create_unreplicated_topic(&cluster, "t").await;
+    wait_for_writes(&cluster, "t").await;
+    let reserve = cluster.nodes[0].data.join("reserve");
+    eventually("the node has a reserve", async || reserve.exists().then_some(())).await;
+    cluster.terminate(0).await;
+
+    let ballast = disk.path().join("ballast");
+    std::fs::create_dir(&ballast).unwrap();
+    assert!((0..500).any(|name| File::create(ballast.join(name.to_string())).is_err()));
+    cluster.start_node(0);
+    eventually("health names the inodes", async || {
+        let health = cluster.get(0, "/v1/cluster/health").await?;
+        health["reasons"].to_string().contains(" inodes").then_some(())
+    })
+    .await;
+    eventually("records are rejected", async || {
+        (try_produce(&cluster, "t", "rejected").await.0 == 507).then_some(())
+    })
+    .await;
+
+    std::fs::remove_dir_all(&ballast).unwrap();
+    wait_for_writes(&cluster, "t").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_rejects_writes_early_and_still_allows_freeing_space() {
     let Some(disk) = SmallDisk::mount() else {
         eprintln!("skipped: a small file system cannot be mounted here (needs root)");
@@ -162,12 +198,18 @@ async fn a_full_disk_rejects_writes_early_and_still_allows_freeing_space() {
 
     // Both trimming and deleting a topic free space.
     let trim = json!({"offset": acknowledged.len() / 2});
-    let (status, body) =
-        call_node(&cluster, Method::POST, "/v1/topics/full/partitions/0/trim", trim).await;
+    let (status, body) = call_node(
+        &cluster,
+        Method::POST,
+        "/v1/topics/full/partitions/0/trim?accept_loss=true",
+        trim,
+    )
+    .await;
     assert!(status < 300, "{status}: {body}");
     wait_for_writes(&cluster, "full").await;
     refill_disk(&cluster).await;
-    let (status, body) = call_node(&cluster, Method::DELETE, "/v1/topics/full", Value::Null).await;
+    let (status, body) =
+        call_node(&cluster, Method::DELETE, "/v1/topics/full?accept_loss=true", Value::Null).await;
     assert!(status < 300, "{status}: {body}");
     wait_for_writes(&cluster, "other").await;
     cluster.wait_until_healthy().await;

@@ -56,7 +56,7 @@ async fn a_runaway_topic_is_rejected_alone_until_space_is_freed() {
     site.call("POST /v1/transactions", json!({"records": [{"topic": "t", "partition": 0}]})).await;
     assert_eq!(try_produce(cluster, "dead", "small").await.0, 507);
 
-    site.run_ok("topic alter dead -c retention.bytes=1000000").await;
+    site.run_ok("topic alter dead -c retention.bytes=1000000 --yes").await;
     wait_for_writes(cluster, "dead").await;
 }
 

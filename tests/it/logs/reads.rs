@@ -286,6 +286,16 @@ async fn every_reader_and_partition_advances_with_memory_for_one_batch() {
     .await;
 }
 
+#[test]
+fn only_a_pod_accepts_a_memory_setting_above_the_systems_limit() {
+    let check = |flags: &[&str]| {
+        let mut command = crate::harness::cli::ottla();
+        command.args(["server", "--check", "--memory-limit-bytes=1000000GiB"]).args(flags);
+        command.output().unwrap().status.code()
+    };
+    assert_eq!([check(&[]), check(&["--pod=ottla-0"])], [Some(2), Some(0)]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_record_that_a_small_node_cannot_decode_is_refused_but_can_be_copied() {
     let mut cluster = Cluster::start(Options::with_nodes(1)).await;

@@ -222,7 +222,11 @@ async fn every_interface_reads_a_compacted_log() {
     assert_eq!(offsets(&fetch("offset=5").await)[..2], [6, 8]);
     assert_eq!(offsets(&fetch("offset=9&max_records=1").await), remaining[5..6]);
     assert_eq!(fetch("offset=1&max_records=1").await["next_offset"], 4, "offset 3 was removed");
-    assert_eq!(offsets(&fetch("offset=@1005").await)[0], remaining[5], "by time");
+    assert_eq!(
+        offsets(&fetch("offset=@1970-01-01T00:00:01.005Z").await)[0],
+        remaining[5],
+        "by time"
+    );
     assert_eq!(offsets(&fetch("offset=-1").await), [399]);
     let after_gap = format!("offset=-{}", remaining.len() - 5);
     assert_eq!(offsets(&fetch(&after_gap).await)[0], remaining[5], "removed records do not count");

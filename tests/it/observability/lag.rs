@@ -60,7 +60,7 @@ async fn lag_counts_from_the_oldest_record_that_a_group_means_to_read() {
     }
     let offsets = json!({"offsets": [{"topic": "t", "partition": 0, "offset": 2}]});
     node.call("PUT /v1/groups/committed/offsets", &offsets).await;
-    node.call("POST /v1/topics/t/partitions/0/trim", &json!({"offset": 1})).await;
+    node.call("POST /v1/topics/t/partitions/0/trim?accept_loss=true", &json!({"offset": 1})).await;
     for (group, records) in [("earliest", 3), ("committed", 2), ("latest", 0)] {
         wait_for_lag(&cluster, 0, group, records).await;
     }

@@ -21,7 +21,9 @@ async fn put_replaces_the_definition_and_patch_changes_only_its_fields() {
         (200, &json!({"share.auto.offset.reset": "earliest"}))
     );
     worker.settle("release", &held).await;
-    let view = worker.call("PUT queues/q", json!({"topics": ["dead"], "overrides": {}})).await;
+    let view = worker
+        .call("PUT queues/q?accept_loss=true", json!({"topics": ["dead"], "overrides": {}}))
+        .await;
     assert_eq!((&view["topics"], &view["overrides"]), (&json!(["dead"]), &json!({})));
     worker.assert_nothing_to_receive().await;
 
@@ -52,7 +54,7 @@ async fn a_reset_or_a_deletion_forgets_the_progress_and_ends_old_receipts() {
         (offset(2), 2),
         (offset(99), 3),
     ] {
-        let view = worker.call("POST queues/q/reset", reset).await;
+        let view = worker.call("POST queues/q/reset?accept_loss=true", reset).await;
         assert_eq!(view["partitions"][0]["start_offset"], start);
         let held = worker.receive_with(json!({"max": 9})).await;
         assert_eq!(each(&held, "offset"), (start..3).collect::<Value>());
@@ -60,7 +62,10 @@ async fn a_reset_or_a_deletion_forgets_the_progress_and_ends_old_receipts() {
         assert_eq!(worker.try_settle("ack", &old, json!({})).await, json!(["lock_lost"]));
     }
     for status in [204, 404] {
-        assert_eq!(worker.try_call("DELETE queues/q", Value::Null).await.0, status);
+        assert_eq!(
+            worker.try_call("DELETE queues/q?accept_loss=true", Value::Null).await.0,
+            status
+        );
     }
     worker.call("PUT queues/q", json!({"topics": ["t"]})).await;
     assert_eq!(each(&worker.receive(3).await, "delivery_count"), json!([1, 1, 1]));
@@ -86,7 +91,7 @@ async fn a_queue_follows_added_partitions_and_deleted_topics() {
     worker.enqueue(&["after"]).await;
     let mut held = worker.receive(3).await;
     assert_eq!(each(&held, "value"), json!(["after", "after", "after"]));
-    worker.call("DELETE topics/u", Value::Null).await;
+    worker.call("DELETE topics/u?accept_loss=true", Value::Null).await;
     held.sort_by_key(|record| record["topic"] == "t");
     assert_eq!(
         worker.try_settle("ack", &held, json!({})).await,

@@ -49,7 +49,7 @@ async fn a_dead_letter_has_the_record_and_the_cause() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_letter_waits_for_its_topic_without_blocking_the_queue() {
     let (cluster, worker) = start_with_queue(json!({"dead_letter_topic": "dead"})).await;
-    worker.call("DELETE topics/dead", Value::Null).await;
+    worker.call("DELETE topics/dead?accept_loss=true", Value::Null).await;
     worker.enqueue(&["a", "b"]).await;
     worker.settle("reject", &worker.receive(1).await).await;
     worker

@@ -126,7 +126,7 @@ async fn a_long_poll_ends_with_a_release_a_shutdown_or_the_deletion_of_its_queue
     assert_eq!(poll.await.unwrap().1["error_code"], ErrorKind::ShuttingDown.row().code);
 
     let poll = worker.start_long_poll().await;
-    worker.call("DELETE queues/q", Value::Null).await;
+    worker.call("DELETE queues/q?accept_loss=true", Value::Null).await;
     assert_eq!(poll.await.unwrap().1["error_code"], ErrorKind::UnknownQueue.row().code);
     cluster.stop().await;
 }

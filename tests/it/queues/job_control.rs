@@ -84,7 +84,9 @@ async fn a_job_behind_a_backlog_can_be_changed() {
     assert_eq!(change(&worker, "run", json!({ "key": "hastened" })).await[0], "ready");
     worker.wait_for_counts(json!({ "ready": 13_001 })).await;
     schedule(&worker, &[("endangered", now_ms() + 2 * HOUR)]).await;
-    worker.call("PATCH topics/t/config", json!({ "retention.ms": HOUR.to_string() })).await;
+    worker
+        .call("PATCH topics/t/config?accept_loss=true", json!({ "retention.ms": HOUR.to_string() }))
+        .await;
     eventually("health finds the job behind the backlog", async || {
         let warnings = worker.0.json("/v1/cluster/health").await["warnings"].to_string();
         warnings.contains("may remove 1 of").then_some(())
@@ -204,20 +206,27 @@ async fn a_change_that_removes_scheduled_jobs_says_how_many() {
     assert_eq!(worker.call(preview, json!({ "config": two_hours })).await, count(2));
     let below_two = json!({ "before": [{ "partition": 0, "offset": 2 }] });
     assert_eq!(worker.call(preview, below_two).await, count(2));
-    assert_eq!(worker.call("PATCH topics/t/config", two_hours).await["scheduled_lost"], count(2));
+    assert_eq!(
+        worker.call("PATCH topics/t/config?accept_loss=true", two_hours).await["scheduled_lost"],
+        count(2)
+    );
     assert!(warnings().await.contains("may remove 2 of the scheduled jobs of queue q"));
     let restored = worker.call("PATCH topics/t/config", json!({ "retention.ms": null })).await;
     assert_eq!(restored.get("scheduled_lost"), None);
 
     let compact = json!({ "config": { "cleanup.policy": "compact" } });
-    assert_eq!(worker.call(preview, compact).await["is_complete"], false);
+    assert_eq!(worker.call(preview, compact).await, json!({ "jobs": 3, "is_complete": false }));
     worker.call("PUT queues/other", json!({ "topics": ["t"] })).await;
-    let changed = worker.call("PATCH queues/other", json!({ "remove_topics": ["t"] })).await;
+    let changed =
+        worker.call("PATCH queues/other?accept_loss=true", json!({ "remove_topics": ["t"] })).await;
     assert_eq!(changed["scheduled_lost"], count(4));
 
-    let trimmed = worker.call("POST topics/t/partitions/0/trim", json!({ "offset": 1 })).await;
+    let trimmed = worker
+        .call("POST topics/t/partitions/0/trim?accept_loss=true", json!({ "offset": 1 }))
+        .await;
     assert_eq!(trimmed["scheduled_lost"], count(1));
-    let reset = worker.call("POST queues/q/reset", json!({ "to": "latest" })).await;
+    let reset =
+        worker.call("POST queues/q/reset?accept_loss=true", json!({ "to": "latest" })).await;
     assert_eq!(reset["scheduled_lost"], count(2));
     cluster.stop().await;
 }
@@ -285,7 +294,7 @@ async fn a_job_that_compaction_has_removed_is_no_longer_counted() {
     schedule(&worker, &[("a", later), ("b", later + 1), ("a", later + 2)]).await;
     assert_eq!(worker.describe().await["scheduled"], 3);
     let compact = json!({ "cleanup.policy": "compact", "max.compaction.lag.ms": "200" });
-    worker.call("PATCH topics/t/config", compact).await;
+    worker.call("PATCH topics/t/config?accept_loss=true", compact).await;
     let queue = eventually("the first job is gone", async || {
         Some(worker.describe().await).filter(|queue| queue["scheduled"] == 2)
     })
@@ -299,9 +308,10 @@ async fn a_job_that_compaction_has_removed_is_no_longer_counted() {
 async fn kafka_requests_that_would_remove_scheduled_jobs_are_refused() {
     let (cluster, worker) = start_with_queue(json!({})).await;
     worker.enqueue(&["plain"]).await;
+    worker.settle("ack", &worker.receive(1).await).await;
     schedule(&worker, &[("a", now_ms() + 3 * HOUR)]).await;
     let mut connection = Connection::to_node(&cluster, 0).await;
-    for (hours, offset, expected) in [(2, 2, ErrorCode::POLICY_VIOLATION), (4, 1, ErrorCode::NONE)]
+    for (hours, offset, expected) in [(2, 2, ErrorCode::POLICY_VIOLATION), (48, 1, ErrorCode::NONE)]
     {
         let config = incremental_alter_configs::AlterableConfig {
             name: "retention.ms".into(),

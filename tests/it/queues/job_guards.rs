@@ -1,4 +1,4 @@
-//! A request whose response cannot report a loss removes no scheduled job, counted or not.
+//! A request that accepts no loss removes no scheduled job, counted or not.
 
 use super::worker::{HOUR_MS, Worker, start_with_queue};
 use crate::harness::embedded::{Cluster, eventually};
@@ -35,7 +35,7 @@ async fn delete_all_records(cluster: &Cluster) -> ErrorCode {
     ErrorCode(response.topics[0].partitions[0].error_code)
 }
 
-/// Asserts that every interface without `scheduled_lost` refuses a setting.
+/// Asserts that every interface refuses a setting whose loss is not accepted.
 async fn assert_refused(cluster: &Cluster, worker: &Worker, name: &str, value: &str) {
     let id = worker.0.json("/v3/clusters").await["data"][0]["cluster_id"].take();
     let configs = format!("/v3/clusters/{}/topics/t/configs", id.as_str().unwrap());
@@ -88,9 +88,10 @@ async fn the_compaction_of_jobs_is_refused_or_reported() {
     schedule(&worker).await;
     assert_eq!(worker.describe().await["scheduled"], 5);
     assert_refused(&cluster, &worker, "cleanup.policy", "compact").await;
-    let changed =
-        worker.call("PATCH topics/t/config", json!({ "cleanup.policy": "compact" })).await;
-    assert_eq!(changed["scheduled_lost"]["is_complete"], false);
+    let changed = worker
+        .call("PATCH topics/t/config?accept_loss=true", json!({ "cleanup.policy": "compact" }))
+        .await;
+    assert_eq!(changed["scheduled_lost"], json!({ "jobs": 5, "is_complete": false }));
     eventually("health warns", async || {
         let warnings = worker.0.json("/v1/cluster/health").await["warnings"].to_string();
         warnings.contains("the compaction of topic t removes").then_some(())

@@ -40,7 +40,7 @@ async fn an_invalid_request_names_its_mistake_and_changes_nothing() {
         ("redrive", at("dead"), "does not read topic dead"),
         ("reset", json!({}), "exactly one"),
         ("reset", json!({"to": "latest", "timestamp": 0}), "exactly one"),
-        ("reset", json!({"timestamp": -1}), "negative"),
+        ("reset", json!({"timestamp": -1}), "not plausible"),
         ("reset", json!({"to": "latest", "topic": "dead"}), "does not read topic dead"),
         ("reset", json!({"offsets": [at("t"), at("dead")]}), "does not read topic dead"),
         ("reset", json!({"offsets": [at("t"), at("t")]}), "twice"),
@@ -58,7 +58,8 @@ async fn an_invalid_request_names_its_mistake_and_changes_nothing() {
         (json!({"overrides": {"share.delivery.count.limit": 4}}), "different values"),
     ] {
         body["deliveries_max"] = json!(3);
-        worker.assert_rejected("PATCH queues/q", body, reason).await;
+        // Replacing the topics would also skip jobs, which the guard refuses first.
+        worker.assert_rejected("PATCH queues/q?accept_loss=true", body, reason).await;
     }
     worker.assert_rejected("PUT queues/q", json!({}), "topics is missing").await;
     worker.assert_rejected("PATCH queues/new", json!({}), "no queue new").await;

@@ -94,7 +94,7 @@ async fn a_trim_counts_only_unprocessed_records_as_expired() {
     for (decision, record) in ["ack", "reject", "release"].into_iter().zip(held.chunks(1)) {
         worker.settle(decision, record).await;
     }
-    worker.call("POST topics/t/partitions/0/trim", json!({"offset": 6})).await;
+    worker.call("POST topics/t/partitions/0/trim?accept_loss=true", json!({"offset": 6})).await;
     worker.wait_for_counts(json!({"expired_total": 2, "locked": 2, "dead": 0})).await;
     worker.settle("ack", &held[3..4]).await;
     worker.settle("release", &held[4..]).await;

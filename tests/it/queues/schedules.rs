@@ -58,7 +58,9 @@ async fn neither_scheduled_nor_delayed_records_block_a_new_job() {
     worker.wait_for_counts(json!({ "ready": 0, "delayed": 36_000 })).await;
     worker.wait_for_metrics(&["ottla_queue_scheduled_records{queue=\"q\"} 25000"]).await;
 
-    worker.call("POST topics/t/partitions/0/trim", json!({ "offset": 1500 })).await;
+    worker
+        .call("POST topics/t/partitions/0/trim?accept_loss=true", json!({ "offset": 1500 }))
+        .await;
     worker.wait_for_counts(json!({ "delayed": 34_500, "expired_total": 1500 })).await;
     cluster.stop().await;
 }

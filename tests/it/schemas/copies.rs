@@ -83,7 +83,7 @@ async fn a_restore_to_a_point_in_time_has_the_schemas_of_backdated_records() {
 async fn a_deleted_registry_skips_ids_once_whether_it_is_recreated_or_restored() {
     let mut site = Site::start(1, &[]).await;
     let delete = async |site: &Site| {
-        site.run_ok("topic alter _schemas -c schema.registry.builtin=false").await;
+        site.run_ok("topic alter _schemas -c schema.registry.builtin=false --yes").await;
         site.call("DELETE /v1/topics/_schemas", json!(null)).await;
     };
     assert_eq!(register(&site, "s", ORDER).await, 1);

@@ -90,7 +90,8 @@ async fn a_user_who_may_not_create_topics_can_still_review_a_declaration() {
     let credentials = dir.join("credentials");
     let file = dir.join("cluster.toml");
     fs::write(&credentials, "ci:secret").unwrap();
-    fs::write(&file, "[topics.new]\npartitions = 1\nreplication_factor = 1\n").unwrap();
+    let topic = "[topics.new]\npartitions = 1\nreplication_factor = 1\n";
+    fs::write(&file, format!("{topic}[settings]\ntrace-every = 7\n")).unwrap();
     let args = ["cluster", "apply", file.to_str().unwrap(), "--dry-run"];
     for (args, is_success, expected) in [
         (&args[..], true, "not checked by the cluster"),

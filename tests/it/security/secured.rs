@@ -283,7 +283,7 @@ async fn clients_authenticate_with_built_in_and_identity_provider_tokens() {
     cluster.create_default_topic("orders").await;
     run(&["user", "create", "alice", "--roles", "support"]).await;
     run(&["acl", "allow", "role:support", "read", "--topic", "orders"]).await;
-    run(&["acl", "allow", "bob", "read", "--topic", "orders"]).await;
+    run(&["acl", "allow", "sso:bob", "read", "--topic", "orders"]).await;
     let created = run(&["token", "create", "alice", "import", "--expires", "1h"]).await;
     let built_in = created["token"].as_str().unwrap();
     let anonymous = client(&path, None);
@@ -492,6 +492,21 @@ async fn a_node_certificate_authenticates_only_its_own_node() {
         .unwrap_err()
         .to_string();
     assert!(error.contains("user/eve"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_data_refuses_the_certificates_of_another_cluster() {
+    let mut cluster = Cluster::start(Options::with_nodes(1)).await;
+    cluster.create_default_topic("t").await;
+    let id = cluster.get(0, "/v1/cluster").await.unwrap()["cluster_id"].take();
+    cluster.terminate(0).await;
+
+    let path = create_security_dir(&cluster, Uuid::new_v4());
+    let mut command = cluster.command(0);
+    command.arg("--secure").arg(path.join("node-1"));
+    let (code, text) = crate::harness::cli::code_and_stderr(output_of(command).await);
+    assert_eq!(code, 78, "{text}");
+    assert!(text.contains(&format!("--cluster {}", id.as_str().unwrap())), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -68,7 +68,7 @@ async fn an_outage_and_a_lost_object_are_reported_until_they_are_resolved() {
     site.produce("t", 0, "k=local").await;
     assert!(stdout_at(site.address(), &["topic", "describe", "t"]).await.contains("UPLOAD-LAG"));
 
-    let discard = "topic discard t --partition 0 --offset 0";
+    let discard = "topic discard t --partition 0 --offset 0 --yes";
     fs::rename(&location, &away).unwrap();
     wait_for_reason(&site, "node 1 cannot use the location").await;
     assert_eq!(site.metric(0, "ottla_tier_location_unusable").await, 1);
@@ -96,7 +96,7 @@ async fn an_outage_and_a_lost_object_are_reported_until_they_are_resolved() {
     assert_eq!(site.run_ok(discard).await.result["last_offset"], lost - 1);
     site.cluster.wait_until_healthy().await;
     assert_ne!(
-        site.run(&format!("topic discard t -p 0 --offset {lost}")).await.code,
+        site.run(&format!("topic discard t -p 0 --offset {lost} --yes")).await.code,
         0,
         "it is readable"
     );

@@ -68,6 +68,80 @@ async fn a_clone_changes_nothing_in_the_location_of_the_original() {
     assert!(tiered.site.offsets_of_t().await.into_iter().eq(0..6));
 }
 
+/// Returns three tiered records, and an unstarted copy of the newest state of their stopped node.
+async fn stopped_with_copy() -> (Tiered, Site) {
+    let mut tiered = Tiered::start(1, "segment").await;
+    tiered.site.run_ok(&format!("topic create t -p 1 {ONE_OBJECT_EACH}")).await;
+    tiered.site.fill_segments(3).await;
+    tiered.wait_for_eviction(3).await;
+    let cluster = Cluster::prepare(options_at(&tiered.location, 1, "segment"));
+    tiered.site.cluster.kill(0);
+    copy_tree(&tiered.site.cluster.nodes[0].data, &cluster.nodes[0].data);
+    (tiered, Site { cluster })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clone_of_a_stopped_cluster_leaves_the_location_to_it() {
+    let (mut tiered, mut clone) = stopped_with_copy().await;
+    let objects = tiered.objects();
+    start(&mut clone).await;
+    clone.wait_for_health("reasons", "may be a clone").await;
+    // A restart must not make the new place the usual one.
+    clone.cluster.kill(0);
+    start(&mut clone).await;
+    clone.wait_for_health("reasons", "may be a clone").await;
+    assert_eq!(clone.offsets_of_t().await, [0, 1, 2]);
+    clone.call("DELETE /v1/topics/t", Value::Null).await;
+    sleep(SEVERAL_SWEEPS).await;
+    assert_eq!(tiered.objects(), objects, "the clone has changed the objects");
+
+    start(&mut tiered.site).await;
+    tiered.site.fill_segments(1).await;
+    tiered.wait_for_eviction(4).await;
+    assert_eq!(tiered.site.offsets_of_t().await, [0, 1, 2, 3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_that_was_moved_at_once_needs_one_takeover() {
+    let (mut tiered, mut moved) = stopped_with_copy().await;
+    start(&mut moved).await;
+    moved.wait_for_health("reasons", "may be a clone").await;
+    let take_over = format!("recover tier --cluster {}", moved.cluster_id().await);
+    assert_eq!(moved.run_ok(&take_over).await.result["changed"], true);
+    assert_eq!(moved.run_ok(&take_over).await.result["changed"], false);
+    tiered.site = moved;
+    tiered.restart().await;
+    tiered.site.fill_segments(1).await;
+    tiered.wait_for_eviction(4).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_that_move_one_at_a_time_keep_the_location() {
+    let mut tiered = Tiered::start(3, "segment").await;
+    tiered.site.run_ok(&format!("topic create t -p 1 {ONE_OBJECT_EACH}")).await;
+    tiered.site.fill_segments(1).await;
+    tiered.wait_for_eviction(1).await;
+    let cluster = &mut tiered.site.cluster;
+    for node in 0..3 {
+        cluster.kill(node);
+        let moved = cluster.nodes[node].data.with_extension("moved");
+        copy_tree(&cluster.nodes[node].data, &moved);
+        cluster.nodes[node].data = moved;
+        cluster.start_node(node);
+        cluster.wait_until_in_sync("t").await;
+    }
+    tiered.site.fill_segments(1).await;
+    tiered.wait_for_eviction(2).await;
+
+    let cluster = &mut tiered.site.cluster;
+    (0..3).for_each(|node| cluster.kill(node));
+    (0..3).for_each(|node| cluster.start_node(node));
+    cluster.wait_until_in_sync("t").await;
+    tiered.site.fill_segments(1).await;
+    tiered.wait_for_eviction(3).await;
+    assert_eq!(tiered.site.offsets_of_t().await, [0, 1, 2]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restored_snapshot_keeps_what_it_has_lost_for_a_restore() {
     let (mut tiered, mut copy) = Tiered::with_snapshot().await;
@@ -165,7 +239,7 @@ async fn what_a_snapshot_has_lost_is_not_mixed_with_the_current_history() {
     let mut copy = tiered.snapshot().await;
     let site = &tiered.site;
     site.run_ok(&format!("topic alter plain {ONE_OBJECT_EACH}")).await;
-    site.run_ok("topic add-partitions t -p 2").await;
+    site.run_ok("topic add-partitions t -p 2 --yes").await;
     for (topic, partition) in [("plain", 0), ("t", 1)] {
         site.produce(topic, partition, "k=lost").await;
         eventually("the record can be restored", async || {

@@ -130,7 +130,7 @@ async fn an_object_that_can_be_neither_read_nor_deleted_is_reported() {
     })
     .await;
     site.wait_for_health("reasons", name).await;
-    let discard = "topic discard t -p 0 --offset 1";
+    let discard = "topic discard t -p 0 --offset 1 --yes";
     site.run_failing(discard, 5, "may still exist").await;
     site.run_ok(&format!("{discard} --force")).await;
     assert_eq!(site.offsets_of_t().await, [0, 2]);
@@ -184,7 +184,7 @@ async fn a_recovery_keeps_the_objects_that_its_survivor_does_not_know() {
     tiered.wait_for(|status| status["abandoned_histories"] == 1).await;
     site.run_ok(&format!("backup restore {location} --snapshot {id}.1 --topic t --as lost")).await;
     assert_eq!(site.partition("lost", 0).await.records.len(), 6);
-    site.run_ok("topic delete lost").await;
+    site.run_ok("topic delete lost --yes").await;
 
     site.fill_segments(8).await;
     tiered.wait_for_eviction(8).await;

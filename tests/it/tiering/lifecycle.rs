@@ -29,7 +29,7 @@ async fn retention_covers_both_tiers_and_disabling_keeps_the_local_records() {
         site.run_failing(&format!("topic alter t -c {change}"), 1, cause).await;
     }
     site.run_ok(
-        "topic alter t -c remote.storage.enable=false -c remote.log.delete.on.disable=true",
+        "topic alter t -c remote.storage.enable=false -c remote.log.delete.on.disable=true --yes",
     )
     .await;
     eventually("all objects are removed", async || tiered.objects().is_empty().then_some(())).await;

@@ -53,7 +53,10 @@ async fn jobs_that_expire_while_the_location_is_down_are_counted_exactly() {
     let away = tiered.location.with_extension("away");
     fs::rename(&tiered.location, &away).unwrap();
     tiered.restart().await;
-    tiered.site.call("POST /v1/topics/t/partitions/0/trim", json!({"offset": 7})).await;
+    tiered
+        .site
+        .call("POST /v1/topics/t/partitions/0/trim?accept_loss=true", json!({"offset": 7}))
+        .await;
 
     let refusal = tiered.try_receive().await;
     assert_eq!(refusal["retriable"], true, "{refusal}");
@@ -72,7 +75,7 @@ async fn jobs_that_expire_while_the_location_is_down_are_counted_exactly() {
 async fn jobs_that_the_end_of_tiering_deletes_are_counted_exactly() {
     let (tiered, _) = Tiered::with_evicted_jobs().await;
     let disabling = "-c remote.storage.enable=false -c remote.log.delete.on.disable=true";
-    tiered.site.run_ok(&format!("topic alter t {disabling}")).await;
+    tiered.site.run_ok(&format!("topic alter t {disabling} --yes")).await;
     eventually("the objects are deleted", async || tiered.objects().is_empty().then_some(())).await;
     assert_eq!(tiered.next_job().await["offset"], 7);
     assert_eq!(tiered.expired_total().await, 3);
@@ -85,7 +88,10 @@ async fn a_queue_continues_after_a_trim_of_lost_objects() {
         fs::remove_file(object).unwrap();
     }
     tiered.restart().await;
-    tiered.site.call("POST /v1/topics/t/partitions/0/trim", json!({"offset": 7})).await;
+    tiered
+        .site
+        .call("POST /v1/topics/t/partitions/0/trim?accept_loss=true", json!({"offset": 7}))
+        .await;
     assert_eq!(tiered.next_job().await["offset"], 7);
 }
 
@@ -129,7 +135,7 @@ async fn a_queue_continues_after_its_last_tiered_topic_abandons_the_location() {
             tiered.site.cluster.options.flags.remove(0);
         }
         tiered.restart().await;
-        tiered.site.run_ok(&format!("topic alter t {disabling}")).await;
+        tiered.site.run_ok(&format!("topic alter t {disabling} --yes")).await;
         assert_eq!(tiered.next_job().await["offset"], 7);
     }
 }
@@ -143,7 +149,7 @@ async fn discarded_jobs_count_as_expired() {
     tiered.wait_for_eviction(3).await;
     site.produce("t", 0, "k=next").await;
     fs::remove_file(&tiered.objects()[0]).unwrap();
-    site.run_ok("topic discard t -p 0 --offset 0").await;
+    site.run_ok("topic discard t -p 0 --offset 0 --yes").await;
     site.call("PUT /v1/queues/q", json!({"topics": ["t"]})).await;
     assert_eq!(tiered.next_job().await["offset"], 3);
     assert_eq!(tiered.expired_total().await, 3);

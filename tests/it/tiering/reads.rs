@@ -104,7 +104,7 @@ async fn readers_notice_nothing(engine: &'static str) {
     let end = write_history(&mut tiered.site).await;
     let expected = observe(&tiered.site, end).await;
     // With this limit, each segment becomes an object of its own.
-    tiered.site.run_ok(&format!("topic alter t {EVICTING} -c retention.bytes=1000000")).await;
+    tiered.site.run_ok(&format!("topic alter t {EVICTING} -c retention.bytes=1000000 --yes")).await;
     tiered.wait_for_eviction(end).await;
     tiered.wait_for(|status| status["local_bytes"].as_u64() < Some(150_000)).await;
     assert!(tiered.objects().len() > 2);

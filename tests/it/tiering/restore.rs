@@ -126,7 +126,7 @@ async fn pages_are_read_swept_and_trimmed_like_their_objects() {
     let object = tiered.objects().into_iter().find(|it| offsets_of(it).start == lost);
     fs::remove_file(object.unwrap()).unwrap();
     tiered.wait_for(|status| status["unreadable"][0]["first_offset"] == lost).await;
-    let discarded = site.run_ok(&format!("topic discard t -p 0 --offset {lost}")).await;
+    let discarded = site.run_ok(&format!("topic discard t -p 0 --offset {lost} --yes")).await;
     assert_eq!(discarded.result["offsets"], json!([{"first_offset": lost, "last_offset": lost}]));
 
     site.call("POST /v1/topics/t/partitions/0/trim", json!({"offset": lost - 1})).await;
@@ -183,6 +183,60 @@ async fn a_restore_names_its_gaps_and_ends_before_an_incomplete_transaction() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_location_alone_goes_back_to_the_last_moment_that_all_partitions_reach() {
+    let (mut tiered, target) = tokio::join!(Tiered::start(1, "segment"), Site::start(1, &[]));
+    let site = &tiered.site;
+    site.run_ok(&format!("topic create t -p 2 {ONE_OBJECT_EACH}")).await;
+    let restore = format!("backup restore {}", tiered.location.display());
+    let moments = || with_extension(&tiered.location, "moment");
+    let mut producer = site.transactional_producer("app").await;
+    for partition in 0..2 {
+        producer.produce("t", partition, &["whole"]).await;
+    }
+    producer.send_offset("g", "t", 0, 1).await;
+    assert!(moments().is_empty(), "nothing has committed yet");
+    producer.commit().await;
+    for partition in 0..2 {
+        site.wait_for_end_offset("t", partition, 2).await;
+        site.produce("t", partition, "k=plain").await;
+        eventually("the partition can be restored", async || {
+            (site.tier_status("t", partition).await?["restorable_end_offset"] == 3).then_some(())
+        })
+        .await;
+    }
+    eventually("a moment is stored", async || moments().pop()).await;
+
+    // The open transaction keeps one half of the next one from being uploaded.
+    let mut open = site.transactional_producer("open").await;
+    open.produce("t", 1, &["open"]).await;
+    for partition in 0..2 {
+        producer.produce("t", partition, &["split"]).await;
+    }
+    producer.send_offset("g", "t", 0, 3).await;
+    let earlier = moments().pop();
+    producer.commit().await;
+    site.wait_for_end_offset("t", 0, 5).await;
+    site.produce("t", 0, "k=later").await;
+    site.wait_until_saved().await;
+    eventually("a later moment is stored", async || (moments().pop() > earlier).then_some(()))
+        .await;
+    tiered.site.cluster.kill(0);
+
+    let restored = target.run_ok(&restore).await;
+    assert!(restored.plan_contains("the restore goes back to"), "{restored:?}");
+    target.wait_for_stable_offset(5).await;
+    for partition in 0..2 {
+        assert_eq!(target.visible("t", partition).await, "whole plain");
+    }
+    assert_eq!(target.get("/v1/groups/g/offsets").await["offsets"][0]["offset"], 1);
+
+    for moment in with_extension(&tiered.location, "moment") {
+        fs::write(moment, "junk").unwrap();
+    }
+    target.run_failing(&restore, 5, "the location has no moment").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_manifest_is_written_again() {
     let tiered = Tiered::start(1, "segment").await;
     tiered.site.run_ok(&format!("topic create t -p 1 {ONE_OBJECT_EACH}")).await;
@@ -211,7 +265,7 @@ async fn topics_that_were_tiered_or_created_again_after_the_backup_come_from_the
     let (_backups, backups) = backup_dir();
     site.run_ok(&format!("backup create {backups} --without-tiered-records")).await;
     site.run_ok(&format!("topic alter t {ONE_OBJECT_EACH}")).await;
-    site.call("DELETE /v1/topics/again", Value::Null).await;
+    site.call("DELETE /v1/topics/again?accept_loss=true", Value::Null).await;
     site.run_ok(&format!("topic create again -p 1 {ONE_OBJECT_EACH}")).await;
     site.produce("again", 0, "k=new").await;
     site.fill_objects(2).await;
@@ -350,7 +404,7 @@ async fn a_restore_into_the_original_names_the_offsets_that_it_cannot_put_back()
     tiered.wait_for(|status| status["unreadable"] != json!([])).await;
     let restore = format!("backup restore {backups} --topic t");
     site.run_failing(&restore, 5, "t-0 has lost offsets 1 to 1").await;
-    site.run_ok("topic discard t -p 0 --offset 1").await;
+    site.run_ok("topic discard t -p 0 --offset 1 --yes").await;
     site.run_failing(&restore, 5, "--topic t --as NEW").await;
 
     // A backup from after the discard has nothing to put back.

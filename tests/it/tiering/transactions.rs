@@ -57,7 +57,7 @@ async fn consumers_get_every_committed_record_of_packs_and_their_objects(engine:
     })
     .await;
     // Without the queue, the packs stay as they are.
-    site.call("DELETE /v1/queues/q", json!(null)).await;
+    site.call("DELETE /v1/queues/q?accept_loss=true", json!(null)).await;
     other.commit().await;
     session.read_settled("t").await;
     assert_committed(site, &committed).await;
@@ -96,12 +96,20 @@ async fn discarded_markers_hide_no_committed_record_from_consumers_or_copies() {
     site.call("POST /v1/topics/t/partitions/0/discard", json!({ "offset": 3 })).await;
     assert_committed(site, &committed).await;
 
+    // A mirror's round reads past open transactions, and would commit this record without a marker.
+    let path = "v1/topics/t/partitions/0/records?offset=0&markers=true&isolation=uncommitted";
+    let request = reqwest::Client::new().get(format!("http://{}/{path}", site.address()));
+    let response = request.header("accept", "application/vnd.kafka.recordbatch.v2").send().await;
+    let batches = response.unwrap().bytes().await.unwrap();
+    let batches = String::from_utf8_lossy(&batches);
+    assert_eq!((batches.contains("before"), batches.contains("aborted")), (true, false));
+
     let (_dir, backups) = backup_dir();
     site.run_ok(&format!("backup create {backups}")).await;
     let restore = format!("backup restore {backups}");
     for copy in [restore, site.mirror_command("--once"), site.migration_command("--once")] {
         target.run_ok(&copy).await;
         assert_committed(&target, &committed).await;
-        target.call("DELETE /v1/topics/t", json!(null)).await;
+        target.call("DELETE /v1/topics/t?accept_loss=true", json!(null)).await;
     }
 }

@@ -44,9 +44,25 @@ impl Definition {
     /// Protobuf schema is source text or a descriptor in base64. Nothing is fetched from a URL or a
     /// file. This call blocks.
     pub fn parse(format: Format, text: &str, references: &[Reference]) -> Result<Self, Error> {
+        let definition = Self::parse_again(format, text, references)?;
+        Schema::compile(format, text, references)?;
+        // Printing can make a text longer than the limit, whereas compacting cannot.
+        if format == Format::Protobuf && definition.text != text {
+            Schema::compile(format, &definition.text, references)?;
+        }
+        Ok(definition)
+    }
+
+    /// Parses a schema that [`Self::parse`] has accepted with the same references, without checking
+    /// again that it compiles. This call blocks.
+    pub fn parse_again(
+        format: Format,
+        text: &str,
+        references: &[Reference],
+    ) -> Result<Self, Error> {
         let total: usize = references.iter().map(|reference| reference.text.len()).sum();
         check_size(text.len() + total, references.len())?;
-        let definition = on_large_stack(|| match format {
+        on_large_stack(|| match format {
             Format::Avro => {
                 let model = Model::Avro(avro::Graph::parse(text, references)?);
                 Ok(Self { text: document::compact(&without_comments(text))?, model })
@@ -63,13 +79,7 @@ impl Definition {
         })
         .map_err(|error| {
             Error::new(format_args!("cannot parse the {} schema: {error}", format.name()))
-        })?;
-        Schema::compile(format, text, references)?;
-        // Printing can make a text longer than the limit, whereas compacting cannot.
-        if format == Format::Protobuf && definition.text != text {
-            Schema::compile(format, &definition.text, references)?;
-        }
-        Ok(definition)
+        })
     }
 
     /// Returns the language of the schema.

@@ -36,10 +36,17 @@ impl JsonSchema {
         }
     }
 
-    pub(crate) fn encode(&self, json: &str) -> Result<Vec<u8>, Error> {
+    fn validator(&self) -> Result<&Validator, &Error> {
         let build = || Validator::build(&self.text, &self.references).map(Box::new);
-        let validator = self.validator.get_or_init(build).as_ref();
-        let validator = validator.map_err(|error| {
+        self.validator.get_or_init(build).as_deref()
+    }
+
+    pub(crate) fn pattern_bytes(&self) -> usize {
+        self.validator().map_or(0, |validator| validator.pattern_bytes)
+    }
+
+    pub(crate) fn encode(&self, json: &str) -> Result<Vec<u8>, Error> {
+        let validator = self.validator().map_err(|error| {
             Error::new(format_args!("the schema cannot validate records: {error}"))
         })?;
         // This checks the limits, and rejects duplicate fields, of which the validator would see

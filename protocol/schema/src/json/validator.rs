@@ -19,6 +19,10 @@ const BASE_URI: &str = "schema:///";
 const SHALLOW_LINKS_MAX: usize = 128;
 /// The stack size for the longest possible chain of links. Only the part that is used takes memory.
 const DEEP_STACK_BYTES: usize = 128 << 20;
+/// The size limit with which each pattern is first compiled, and the factor by which it then grows.
+/// The library does not report the size of a pattern, but a limit that it has met bounds it.
+const PATTERN_LIMIT_MIN: usize = 256 << 10;
+const PATTERN_LIMIT_GROWTH: usize = 8;
 
 /// A compiled JSON Schema.
 #[derive(Debug)]
@@ -27,9 +31,12 @@ pub(super) struct Validator {
     compiled: Option<jsonschema::Validator<MeteredJson>>,
     weights: Weights,
     is_deep: bool,
+    /// The sum of the size limits of the patterns.
+    pub(super) pattern_bytes: usize,
 }
 
 /// The references of a schema by name, which are the only documents that it can reach.
+#[derive(Clone)]
 struct Documents(Vec<(String, Value)>);
 
 impl Validator {
@@ -43,8 +50,19 @@ impl Validator {
             let schema = parse(text)?;
             let documents = references.iter().map(|it| Ok((it.name.clone(), parse(&it.text)?)));
             let documents = Documents(documents.collect::<Result<_, Error>>()?);
+            let patterns = survey.patterns.len();
+            let share = PATTERN_MEMORY_MAX / patterns.max(1);
+            let mut limit = if patterns == 0 { share } else { PATTERN_LIMIT_MIN.min(share) };
+            // Only the attempt with the whole share decides that a schema is invalid.
+            let compiled = loop {
+                match compile(&schema, documents.clone(), limit) {
+                    Err(_) if limit < share => limit = share.min(limit * PATTERN_LIMIT_GROWTH),
+                    result => break result?,
+                }
+            };
             Ok(Self {
-                compiled: Some(compile(&schema, documents, survey.patterns.len())?),
+                compiled: Some(compiled),
+                pattern_bytes: patterns * limit,
                 weights: survey.weights,
                 is_deep: survey.links > SHALLOW_LINKS_MAX,
             })
@@ -83,17 +101,16 @@ impl Drop for Validator {
 fn compile(
     schema: &Value,
     documents: Documents,
-    patterns: usize,
+    limit: usize,
 ) -> Result<jsonschema::Validator<MeteredJson>, Error> {
     // Confluent's registry reads a schema that names no known draft as draft 7.
     let draft = Some(Draft::Draft7.detect(schema)).filter(|draft| *draft != Draft::Unknown);
-    let share = PATTERN_MEMORY_MAX / patterns.max(1);
     let built = jsonschema::options_for::<MeteredJson>()
         .with_draft(draft.unwrap_or(Draft::Draft7))
         .with_base_uri(BASE_URI)
         .with_retriever(documents)
         // This engine takes linear time, which rules out lookaround and backreferences.
-        .with_pattern_options(PatternOptions::regex().size_limit(share).dfa_size_limit(share))
+        .with_pattern_options(PatternOptions::regex().size_limit(limit).dfa_size_limit(limit))
         // These checks are optional, so other producers write records that would fail them.
         .should_validate_formats(false)
         .without_content_media_type_support("application/json")
@@ -102,7 +119,7 @@ fn compile(
     built.map_err(|error| {
         if matches!(error.kind(), ValidationErrorKind::Format { format } if format == "regex") {
             return Error::new(format_args!(
-                "a pattern is invalid, uses lookaround or a backreference, or exceeds the limit of {share} bytes: {}",
+                "a pattern is invalid, uses lookaround or a backreference, or exceeds the limit of {limit} bytes: {}",
                 error.instance()
             ));
         }

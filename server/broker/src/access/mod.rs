@@ -36,6 +36,7 @@ use jiff::Timestamp;
 use logins::Logins;
 use parking_lot::Mutex;
 use protocol::TopicName;
+use protocol::levels::USER_CREATION_LEVEL;
 use provider::{Provider, TokenError};
 use quotas::Quotas;
 use server_core::error::{Error, ErrorKind};
@@ -100,7 +101,9 @@ pub struct Access {
     provider: Option<Provider>,
     /// The users of the identity provider that are administrators.
     oidc_admins: Vec<String>,
-    oidc_user_prefix: Option<String>,
+    oidc_user_prefix: String,
+    /// Whether no setting chooses the prefix, so that ACLs may have been written without it.
+    has_default_prefix: bool,
     permission_cache: Mutex<PermissionCache>,
     quotas: Arc<Quotas>,
     audit: AuditLog,
@@ -163,7 +166,8 @@ impl Access {
         let config = cluster.config();
         Self {
             oidc_admins: config.oidc_admins.clone(),
-            oidc_user_prefix: config.oidc_user_prefix.clone(),
+            oidc_user_prefix: config.oidc_prefix().to_owned(),
+            has_default_prefix: config.oidc_user_prefix.is_none(),
             router,
             cluster,
             policy: options.logins,
@@ -337,10 +341,19 @@ impl Access {
         }
         let provider = self.provider.as_ref();
         let provider = provider.ok_or_else(|| invalid("no identity provider is configured"))?;
-        let VerifiedToken { user, until } = provider.check(token).await?;
-        let prefix = self.oidc_user_prefix.as_deref().unwrap_or_default();
-        let user = UserName::external(&format!("{prefix}{user}"));
+        let VerifiedToken { user: subject, until } = provider.check(token).await?;
+        let user = UserName::external(&format!("{}{subject}", self.oidc_user_prefix));
         let user = user.map_err(|error| TokenError::Invalid(error.message))?;
+        // The restriction may be meant for this subject, whom the ACLs of `User:*` would admit.
+        if self.has_default_prefix
+            && !self.oidc_admins.iter().any(|admin| admin == user.as_str())
+            && self.table().restricts_more(&subject, &user)
+        {
+            return Err(TokenError::Invalid(format!(
+                "user {subject} is deleted or has a deny ACL, which does not apply to {user}: \
+                 define the ACLs of {user}, or set --oidc-user-prefix if they are different users"
+            )));
+        }
         let identity = Identity { user, proof: Credential::Signed { until } };
         if identity.is_revoked(&self.table()) {
             return Err(TokenError::Invalid(format!("user {} was deleted", identity.user)));
@@ -377,6 +390,25 @@ impl Access {
         deadline: Instant,
     ) -> Result<(), Error> {
         self.change(AccessChange::SetUser { name, change: Some(change) }, deadline).await
+    }
+
+    /// Creates a user, and fails if it exists. The controller decides that, and it plans one change
+    /// at a time. Below its feature level, only this node checks, so concurrent creations can pass.
+    #[boxed]
+    pub async fn create_user(
+        &self,
+        name: UserName,
+        change: UserChange,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        self.cluster.check_caught_up()?;
+        let image = self.router.image();
+        let creation = AccessChange::CreateUser { name: name.clone(), change: change.clone() };
+        if image.has_level(USER_CREATION_LEVEL) {
+            return self.change(creation, deadline).await;
+        }
+        creation.check(&image)?;
+        self.set_user(name, change, deadline).await
     }
 
     /// Deletes a user with its tokens, ACLs and quotas, and revokes its certificates. The user may

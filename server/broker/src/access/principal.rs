@@ -33,6 +33,11 @@ impl Principal {
         Requester { user: self.identity.user.as_str(), client_id: "", can_be_refused: true }
     }
 
+    /// Returns the permissions that the client had when this value was created.
+    pub fn permissions(&self) -> &Permissions {
+        &self.permissions
+    }
+
     /// Returns whether the client may describe a resource.
     pub fn sees(&self, resource: ResourceKind, name: &str) -> bool {
         self.permissions.may(Operation::Describe, resource, name)

@@ -1,6 +1,7 @@
 //! Changes to users, tokens, ACLs and quotas.
 
 use serde::{Deserialize, Serialize};
+use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Command, Image, UserChange};
 use server_core::security::quota::{Quota, QuotaOwner};
 use server_core::security::{Rule, Token, TokenHash, UserName};
@@ -36,16 +37,34 @@ pub(crate) enum AccessChange {
         /// The new limits. A quota without any limit is removed.
         quota: Quota,
     },
+    /// Creates a user, and fails if it exists.
+    CreateUser {
+        /// The name of the new user.
+        name: UserName,
+        /// Its fields.
+        change: UserChange,
+    },
 }
 
 impl AccessChange {
+    /// Fails if the change creates a user who exists.
+    pub(crate) fn check(&self, image: &Image) -> Result<(), Error> {
+        if let Self::CreateUser { name, .. } = self
+            && image.access().user(name).is_some()
+        {
+            let message = format!("user {name} already exists; change it instead");
+            return Err(Error::new(ErrorKind::IllegalState, message));
+        }
+        Ok(())
+    }
+
     /// Returns the metadata command that applies this change.
     pub(super) fn command(&self, image: &Image) -> Command {
         match self.clone() {
             Self::SetUser { name, change: None } => {
                 Command::DeleteUser { name, at_ms: jiff::Timestamp::now().as_millisecond() }
             }
-            Self::SetUser { name, change: Some(change) } => {
+            Self::SetUser { name, change: Some(change) } | Self::CreateUser { name, change } => {
                 let previous = image.access().user(&name).cloned().unwrap_or_default();
                 Command::SetUser { name, user: Some(previous.with(&change)) }
             }
@@ -61,6 +80,9 @@ impl AccessChange {
             Self::SetUser { name, change } => {
                 let action = if change.is_some() { "set" } else { "removed" };
                 tracing::info!(user = ?name.as_str(), revision, "a user was {action}");
+            }
+            Self::CreateUser { name, .. } => {
+                tracing::info!(user = ?name.as_str(), revision, "a user was set");
             }
             Self::AlterRules { add, remove } => {
                 let added = add.len();

@@ -10,7 +10,7 @@ use super::topic_plans::{
     cluster_settings, default_replication_factor, plan_copy, plan_create, plan_growth,
     topic_changes,
 };
-use super::{Cluster, capacity};
+use super::{Cluster, capacity, single_replicas};
 use crate::planner::requests::{self, MoveRequest};
 use crate::planner::{Snapshot, creation};
 use crate::routing::{Call, NotServed, Serve, Target};
@@ -18,6 +18,7 @@ use raft::{GroupId, NodeId, Proposal, Role};
 use server_core::error::{Error, ErrorKind};
 use server_core::fan_out::join_all;
 use server_core::metadata::command::CommandResult;
+use server_core::metadata::image::SingleReplicaChoice;
 use server_core::metadata::{
     BrokerState, Command, Image, METADATA_GROUP, MoveCause, OriginChange, Refusal, Software,
 };
@@ -193,7 +194,11 @@ impl Cluster {
             let (command, created) = match self.plan(&image, &snapshot, change)? {
                 Plan::Propose { command, created } => (command, created),
                 Plan::Done { created, groups } => {
-                    return Ok(ChangeResult { revision: image.revision(), groups, created });
+                    let mut revision = image.revision();
+                    if let Some(entry) = choice_entry(&image, change, None) {
+                        revision = self.propose_entry(entry, deadline).await?.unwrap_or(revision);
+                    }
+                    return Ok(ChangeResult { revision, groups, created });
                 }
             };
             if let MetadataChangeCall::Registration(call) = change {
@@ -205,7 +210,9 @@ impl Cluster {
             Box::pin(super::tier_probe::prepare_location(self, &command, deadline)).await?;
 
             let deleted = affected_groups(&image, &command);
-            match self.propose(&command, deadline).await? {
+            let entry = choice_entry(&image, change, Some(&command))
+                .unwrap_or_else(|| storage::codec::encode(&command));
+            match self.propose_entry(entry, deadline).await? {
                 Ok(revision) => {
                     // A registration takes up to three commands, but is logged only once.
                     if !matches!(
@@ -413,7 +420,10 @@ impl Cluster {
                 propose(Command::SetBrokerState { broker: *broker, state: *state })
             }
             Change::RemoveBroker(broker) => propose(Command::RemoveBroker { broker: *broker }),
-            Change::Access(change) => propose(change.command(image)),
+            Change::Access(change) => {
+                change.check(image)?;
+                propose(change.command(image))
+            }
             Change::Recover { lost, survivors } => {
                 propose(Command::Recover { lost: lost.clone(), survivors: survivors.clone() })
             }
@@ -460,6 +470,17 @@ impl Cluster {
         );
         Err(Error::new(ErrorKind::InvalidRequest, message))
     }
+}
+
+/// Returns the log entry with `command` and the single replicas that `change` chooses, if any.
+fn choice_entry(
+    image: &Image,
+    change: MetadataChangeCall<'_>,
+    command: Option<&Command>,
+) -> Option<Vec<u8>> {
+    let MetadataChangeCall::Change(change) = change else { return None };
+    let topics = single_replicas::newly_chosen(image, change, command);
+    (!topics.is_empty()).then(|| SingleReplicaChoice { topics, command: command.cloned() }.encode())
 }
 
 /// Returns whether an operator chose the brokers in `change`, or cancelled moves.

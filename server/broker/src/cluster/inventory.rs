@@ -31,6 +31,8 @@ impl Cluster {
             origin: image.origins().get(topic.id).map(Origin::view),
             partitions: topic.partitions.iter().map(ends).collect(),
         });
+        let unchosen =
+            image.topics().filter(|(name, topic)| image.has_unchosen_factor(name.as_str(), topic));
         Ok(Inventory {
             cluster_id: image.cluster(),
             feature_level: image.software().level,
@@ -40,6 +42,7 @@ impl Cluster {
             hidden_topics: None,
             hidden_queues: None,
             topics: topics.collect(),
+            unchosen_factors: unchosen.map(|(name, _)| name.to_string()).collect(),
         })
     }
 }

@@ -229,8 +229,10 @@ impl Cluster {
             }
             return;
         }
+        // A node that joined with an empty directory could not check its certificates at the start.
         if let Some((name, password)) = &self.startup.initial_state.admin
             && !image.access().has_admin()
+            && self.startup.initial_state.check_cluster(image.cluster()).is_ok()
         {
             // This replaces a user of that name that was created while the cluster was unsecured.
             let user = Some(User { password: password.clone(), is_admin: true, ..User::default() });

@@ -4,6 +4,7 @@
 //!   Cluster ── topics, settings, views ── served from this node's copy of the metadata
 //!     ├── changes ── planned and proposed by the controller, then awaited on every broker
 //!     │     ├── topic_plans, assignment ── new topics, partitions and settings
+//!     │     ├── single_replicas ── the requests that keep a topic from growing with the cluster
 //!     │     └── capacity ── the limit that open files put on replicas
 //!     ├── freshness ── checks that the local metadata is not stale
 //!     ├── snapshots ── the brokers, disks and logs, as input for the planner
@@ -71,6 +72,7 @@ mod redundancy;
 mod request;
 mod restart;
 mod safety;
+mod single_replicas;
 mod snapshots;
 mod status;
 mod tier_probe;
@@ -187,6 +189,22 @@ pub struct ClusterBootstrap {
     pub cluster: Option<Uuid>,
     /// The first administrator. It is also created later if the cluster has no administrator.
     pub admin: Option<(UserName, Password)>,
+}
+
+impl ClusterBootstrap {
+    /// Fails if the certificates are for another cluster than `cluster`, which is nil until it is
+    /// known. Their CA and their administrator would otherwise get access to this cluster's data.
+    pub(crate) fn check_cluster(&self, cluster: Uuid) -> std::io::Result<()> {
+        let Some(other) = self.cluster.filter(|id| !cluster.is_nil() && *id != cluster) else {
+            return Ok(());
+        };
+        let message = format!(
+            "the certificates are for cluster {other}, but the data directory belongs to cluster \
+             {cluster}: use that cluster's certificates, or create them with `ottla security init \
+             --cluster {cluster}`"
+        );
+        Err(std::io::Error::new(std::io::ErrorKind::InvalidInput, message))
+    }
 }
 
 /// The settings and the lock that this node uses to plan changes while it is the controller.
@@ -393,6 +411,23 @@ impl Cluster {
         self.planning.live.views()
     }
 
+    /// Validates changes of the cluster-wide settings against this node's metadata, and returns the
+    /// configuration that this node would have after them.
+    pub(crate) fn config_after(
+        &self,
+        changes: &BTreeMap<String, Option<String>>,
+    ) -> Result<Config, Error> {
+        let image = self.image();
+        let mut settings = image.settings().clone();
+        for (name, value) in topic_plans::cluster_settings(&image, changes)? {
+            match value {
+                Some(value) => settings.insert(name, value),
+                None => settings.remove(&name),
+            };
+        }
+        Ok(self.planning.live.with_cluster(&settings))
+    }
+
     /// Sets (`Some`) cluster-wide settings, or resets (`None`) them to each broker's own
     /// configuration.
     #[boxed]
@@ -504,6 +539,11 @@ impl Cluster {
         changes: &BTreeMap<String, Option<String>>,
     ) -> Result<(), Error> {
         topic_plans::topic_changes(&self.image(), &self.config(), name, changes).map(drop)
+    }
+
+    /// Validates the growth of a topic against this node's metadata, and changes nothing.
+    pub fn check_growth(&self, name: &TopicName, count: u32) -> Result<(), Error> {
+        topic_plans::check_growth(&self.image(), name, count)
     }
 
     /// Returns all settings that a new topic would have if it were created with `requested`.

@@ -6,7 +6,7 @@ use super::automatic_moves::run_planner;
 use super::snapshots::MEASURE_TIMEOUT;
 use super::status::pluralize;
 use crate::planner::requests::check_exists;
-use crate::planner::{COORDINATOR_REPLICAS as REPLICAS, Goals, racks, what_if};
+use crate::planner::{DEFAULT_REPLICAS as REPLICAS, Goals, racks, what_if};
 use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use protocol::api::FailureReport;
 use raft::NodeId;

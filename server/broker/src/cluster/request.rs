@@ -13,7 +13,7 @@ pub struct NewTopic {
     /// The number of partitions. Defaults to the node's setting.
     pub partitions: Option<u32>,
     /// The replication factor: 1, 3 or 5, and at most the number of brokers. Defaults to 3, or to 1
-    /// with fewer than three brokers.
+    /// until the cluster has three brokers.
     pub replication_factor: Option<u32>,
     /// The settings that override the defaults.
     pub config: BTreeMap<String, String>,

@@ -230,15 +230,8 @@ pub(super) fn plan_growth(
     assignment: Option<&ReplicaAssignment>,
 ) -> Result<Plan, Error> {
     let topic = image.topic(name)?;
-    topic.settings.check_not_registry("add partitions to")?;
-    check_partitions(image, name, requested)?;
+    check_growth(image, name, requested)?;
     let current = topic.partition_count();
-    if requested <= current {
-        let message = format!(
-            "topic {name} has {current} partitions; the new count must be higher, but is {requested}"
-        );
-        return Err(Error::new(ErrorKind::InvalidSettings, message));
-    }
     let subject = format!("topic {name}");
     let factor = topic.replication_factor();
     let placement = if let Some(assignment) = assignment {
@@ -257,6 +250,20 @@ pub(super) fn plan_growth(
     let command =
         Command::AddPartitions { name: name.clone(), placed_at: image.revision(), placement };
     Ok(Plan::Propose { command, created: None })
+}
+
+pub(super) fn check_growth(image: &Image, name: &TopicName, requested: u32) -> Result<(), Error> {
+    let topic = image.topic(name)?;
+    topic.settings.check_not_registry("add partitions to")?;
+    check_partitions(image, name, requested)?;
+    let current = topic.partition_count();
+    if requested <= current {
+        let message = format!(
+            "topic {name} has {current} partitions; the new count must be higher, but is {requested}"
+        );
+        return Err(Error::new(ErrorKind::InvalidSettings, message));
+    }
+    Ok(())
 }
 
 /// Returns whether a topic has the partition count and the replication factor that `new` specifies.

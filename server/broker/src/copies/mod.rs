@@ -6,7 +6,10 @@
 //! that the topic has other writers, and the write proceeds. A write that follows the kill of a
 //! mirror therefore succeeds after a delay, and the next mirror knows about it.
 
+mod rounds;
 mod sessions;
+
+pub(super) use rounds::{GetRounds, ReportRound};
 
 use super::routing::{
     Call, NotServed, RetrySafety, Router, Serve, Target, declare_call, plain_messages,

@@ -1,7 +1,10 @@
 //! The heartbeats and progress reports of copy sessions. Only the controller has them, and only in
 //! memory.
 
-use protocol::api::{CopyKind, CopyState, MirrorReport, MirrorState, MirrorView, TopicReport};
+use protocol::api::{
+    CopyKind, CopyState, MirrorReport, MirrorRound, MirrorState, MirrorView, RoundState,
+    TopicReport,
+};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Image, Origin};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +17,9 @@ const SESSIONS_MAX: usize = 256;
 /// How long a session's errors about topics that it has not claimed are shown after its last
 /// heartbeat.
 const UNCLAIMED_ERROR_TTL: Duration = Duration::from_secs(10);
+
+/// How long a promotion keeps a mirror from beginning a round.
+const STOP_DURATION: Duration = Duration::from_secs(5);
 
 /// The sessions from which the controller has received heartbeats in one term.
 #[derive(Debug, Default)]
@@ -31,6 +37,9 @@ struct Session {
     last_heartbeat: Instant,
     /// The last report, with the time of its arrival.
     report: Option<(Instant, MirrorReport)>,
+    round: MirrorRound,
+    rounds_begun: u64,
+    stopped_until: Instant,
 }
 
 impl Sessions {
@@ -68,13 +77,49 @@ impl Sessions {
                 }
             }
         }
-        let new = Session { heartbeats: 0, last_heartbeat: now, report: None };
+        let new = Session {
+            heartbeats: 0,
+            last_heartbeat: now,
+            report: None,
+            round: MirrorRound::default(),
+            rounds_begun: 0,
+            stopped_until: now,
+        };
         let entry = self.by_id.entry(session).or_insert(new);
         (entry.heartbeats, entry.last_heartbeat) = (entry.heartbeats + 1, now);
         if let Some(report) = report {
             entry.report = Some((now, report));
         }
         Ok(())
+    }
+
+    /// Records the state of a session's round, which counts as a heartbeat.
+    pub(super) fn record_round(
+        &mut self,
+        image: &Image,
+        id: Uuid,
+        round: MirrorRound,
+        now: Instant,
+    ) -> Result<(), Error> {
+        self.record_heartbeat(image, id, None, now)?;
+        let Some(session) = self.by_id.get_mut(&id) else { return Ok(()) };
+        if round.state == RoundState::Writing && session.round.state != RoundState::Writing {
+            if now < session.stopped_until {
+                return Err(Error::new(ErrorKind::IllegalState, "a promotion is in progress"));
+            }
+            session.rounds_begun += 1;
+        }
+        session.round = round;
+        Ok(())
+    }
+
+    /// Returns a session's last round and the number that it has begun.
+    pub(super) fn round(&mut self, id: Uuid, stops: bool, now: Instant) -> (MirrorRound, u64) {
+        let Some(session) = self.by_id.get_mut(&id) else { return Default::default() };
+        if stops {
+            session.stopped_until = now + STOP_DURATION;
+        }
+        (session.round.clone(), session.rounds_begun)
     }
 
     /// Returns how many heartbeats a session has sent, and when it expires without another.

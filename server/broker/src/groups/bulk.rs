@@ -9,13 +9,16 @@ use crate::routing::{
     Call, Lateness, NotServed, RetrySafety, Serve, Target, declare_call, plain_messages,
 };
 use protocol::api::{GroupOffset, ImportMode, OffsetsPage};
-use protocol::{PartitionId, TopicPartition};
+use protocol::levels::HOLDS_LEVEL;
+use protocol::{PartitionId, TopicName, TopicPartition};
 use raft::Offset;
 use serde::{Deserialize, Serialize};
 use server_core::coordinator::{Committer, GroupName, OffsetCommit, offsets};
 use server_core::error::{Error, ErrorKind};
 use server_core::tasks::boxed;
+use std::collections::BTreeMap;
 use tokio::time::Instant;
+use uuid::Uuid;
 
 /// Requests all offsets of a coordinator.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -73,6 +76,46 @@ impl ConsumerGroups {
             }));
         }
         Ok(exported)
+    }
+
+    /// Returns the next offset of each group, or of `only` one, in some partitions with the ids of
+    /// their topics. Fails unless every coordinator responds.
+    #[boxed]
+    pub(crate) async fn next_offsets(
+        &self,
+        partitions: BTreeMap<TopicPartition, Uuid>,
+        only: Option<&str>,
+    ) -> Result<BTreeMap<TopicPartition, BTreeMap<String, u64>>, Error> {
+        let mut positions: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
+        if let Some(group) = only {
+            for row in self.committed_offsets(&GroupName::new(group)?, None).await? {
+                let at =
+                    TopicPartition::new(TopicName::new(&row.topic)?, PartitionId(row.partition));
+                positions
+                    .entry(at)
+                    .or_default()
+                    .extend(row.offset.map(|it| (group.to_owned(), it)));
+            }
+            return Ok(positions);
+        }
+        for reply in self.call_coordinators(ExportOffsets, Instant::now() + READ_TIMEOUT).await {
+            for (group, rows) in reply?.0 {
+                for row in rows {
+                    if partitions.get(&row.partition) == Some(&row.topic_id) {
+                        let groups = positions.entry(row.partition).or_default();
+                        groups.insert(group.to_string(), row.offset.get());
+                    }
+                }
+            }
+        }
+        // A member needs its partitions before its first commit. A coordinator of an earlier
+        // release does not know the call.
+        if self.router.image().has_level(HOLDS_LEVEL) {
+            for (at, (offset, group)) in self.holds(partitions).await? {
+                positions.entry(at).or_default().entry(group.to_string()).or_insert(offset);
+            }
+        }
+        Ok(positions)
     }
 
     /// Commits offsets for a group from outside of it. Partitions that a member owns make the

@@ -54,7 +54,7 @@ pub use origin::member_host;
 pub(super) use partition_commits::GetPartitionCommits;
 pub(super) use pending::TransactionOffsets;
 pub(crate) use progress::GroupProgress;
-pub(super) use readers::{GetHolds, StartAddedPartitions};
+pub(super) use readers::{GetExpiringOffsets, GetHolds, StartAddedPartitions};
 pub use receipts::Receipt;
 pub use request::{
     AT_MOST_ONCE, AUTO_COMMIT, AUTO_OFFSET_RESET, CommitOffsets, Confirmation, Delivered, Gaps,

@@ -24,10 +24,8 @@
 use super::ConsumerGroups;
 use super::calls::{BeginPoll, BeginPollReply, EndPoll, MemberHeartbeat};
 use super::request::{Confirmation, Delivered, OffsetReset, Poll, Polled, PolledPartition};
-use crate::read::{CONCURRENT_READS_MAX, Gather, ends_wait, has_records, long_poll};
+use crate::read::{CONCURRENT_READS_MAX, Gather, Holes, Wait, ends_wait, has_records};
 use crate::replicas::{Fetch, READ_TIMEOUT, ReadSource};
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use protocol::TopicPartition;
 use protocol::api::Isolation;
 use server_core::coordinator::{Advance, Denied};
@@ -129,7 +127,7 @@ impl ConsumerGroups {
             if previous_ticket.replace(ticket).is_some_and(|previous| previous + 1 != ticket) {
                 return Ok(empty_delivery(render(&polled, prepare(&polled).await?)?.0));
             }
-            let mut read = self.read_available(&started, source, poll.bytes_max).await?;
+            let mut read = self.read_available(&poll, &started, source).await?;
             // The reads may have waited for memory.
             let deadline = deadline.max(Instant::now() + READ_TIMEOUT);
             if !read.gaps.is_empty() {
@@ -242,24 +240,39 @@ impl ConsumerGroups {
         self.call_coordinator(&poll.group, request, deadline).await
     }
 
-    /// Reads the available records without waiting, and stops once it has `bytes_max` bytes.
+    /// Reads the available records without waiting, and stops at the limits of the poll.
     async fn read_available(
         &self,
+        poll: &Poll,
         started: &BeginPollReply,
         source: ReadSource,
-        bytes_max: usize,
     ) -> Result<MemberPollResult, Error> {
         let positions = &started.start.positions;
         let count = positions.len().max(1);
         let rotation = usize::try_from(started.start.ticket).unwrap_or(0) % count;
-        let share = (bytes_max / count.min(CONCURRENT_READS_MAX)).max(1);
-        let order: Vec<(TopicPartition, Option<u64>)> = positions
+        let share = (poll.bytes_max / count.min(CONCURRENT_READS_MAX)).max(1);
+        let mut order = positions.clone();
+        order.rotate_left(rotation);
+        let fetches: Vec<Fetch> = order
             .iter()
-            .skip(rotation)
-            .chain(positions.iter().take(rotation))
-            .cloned()
+            .map(|(at, position)| {
+                fetch_request(at, position.map_or(FetchFrom::Latest, FetchFrom::Offset), 0)
+            })
             .collect();
-        let mut order = order.into_iter();
+        let quiet = self.replicas.quiet_reads(source, &fetches, Isolation::Committed).await;
+        let mut reads = MemberPollResult {
+            reads: Vec::with_capacity(positions.len()),
+            error: None,
+            gaps: Vec::new(),
+        };
+        let mut unread = Vec::new();
+        for ((partition, position), quiet) in order.into_iter().zip(quiet) {
+            match quiet.map(|read| read.fetched) {
+                Some(found) => reads.reads.push(PartitionPollResult { partition, position, found }),
+                None => unread.push((partition, position)),
+            }
+        }
+        let mut order = unread.into_iter();
         let mut start = |_room| {
             let (partition, position) = order.next()?;
             Some(async move {
@@ -268,13 +281,8 @@ impl ConsumerGroups {
                 (partition, position, found)
             })
         };
-        let mut gather = Gather::new(&self.replicas.node_memory().reads, bytes_max);
-        let mut reads = MemberPollResult {
-            reads: Vec::with_capacity(positions.len()),
-            error: None,
-            gaps: Vec::new(),
-        };
-
+        let memory = &self.replicas.node_memory().reads;
+        let mut gather = Gather::new(memory, poll.bytes_max, poll.records_max);
         while let Some((partition, position, found)) = gather.next(&mut start).await {
             match found {
                 Ok((found, gap)) => {
@@ -353,22 +361,13 @@ impl ConsumerGroups {
     ) -> Result<bool, Error> {
         let slice_end = deadline.min(Instant::now() + started.beat_every);
         let wait = slice_end.saturating_duration_since(Instant::now());
-        let mut waiting: FuturesUnordered<_> = read
-            .reads
-            .iter()
-            .enumerate()
-            .map(|(index, read)| {
-                // Use the resolved offset, because resolving `latest` again could skip records.
-                let from = FetchFrom::Offset(read.found.from);
-                let fetch = Fetch {
-                    bytes_min: 1,
-                    wait,
-                    ..fetch_request(&read.partition, from, poll.bytes_max)
-                };
-                let found = long_poll(&self.replicas, source, fetch, Isolation::Committed);
-                async move { (index, found.await) }
-            })
-            .collect();
+        let fetches = read.reads.iter().map(|read| {
+            // Use the resolved offset, because resolving `latest` again could skip records.
+            let from = FetchFrom::Offset(read.found.from);
+            Fetch { bytes_min: 1, ..fetch_request(&read.partition, from, poll.bytes_max) }
+        });
+        let view = (source, Isolation::Committed);
+        let mut waiting = Wait::start(&self.replicas, view, fetches.collect(), wait, Holes::Pass);
         let rebalance = self.await_rebalance(poll, started, slice_end);
         tokio::pin!(rebalance);
         loop {

@@ -2,6 +2,7 @@
 
 use super::ConsumerGroups;
 use super::coordinator::{CoordinatorContext, now_ms};
+use super::describe::is_current_offset;
 use super::request::starts_at_earliest;
 use crate::replicas::READ_TIMEOUT;
 use crate::routing::{Call, NotServed, Serve, Target, declare_call, plain_messages};
@@ -11,7 +12,7 @@ use protocol::{PartitionId, TopicName, TopicPartition};
 use raft::Offset;
 use serde::{Deserialize, Serialize};
 use server_core::coordinator::readers::{self, Holds};
-use server_core::coordinator::{Command, OffsetCommit, Topics};
+use server_core::coordinator::{Command, GroupName, OffsetCommit, Topics};
 use server_core::error::{Error, ErrorKind};
 use server_core::fan_out::{FanOut, join_all};
 use server_core::tasks::boxed;
@@ -42,10 +43,22 @@ pub(crate) struct StartAddedPartitions {
     metadata_revision: u64,
 }
 
+/// Requests the offsets of a coordinator that nobody has used after a time.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct GetExpiringOffsets {
+    used_by_ms: i64,
+}
+
+/// Its size is bounded by that of the coordinator's state.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ExpiringOffsets(Vec<(GroupName, TopicPartition, u64)>);
+
 plain_messages!(GetHolds, CoordinatorHolds, StartAddedPartitions);
+plain_messages!(GetExpiringOffsets, ExpiringOffsets);
 
 declare_call!(GetHolds => CoordinatorHolds, 60, Safe);
 declare_call!(StartAddedPartitions => (), 61, Safe);
+declare_call!(GetExpiringOffsets => ExpiringOffsets, 117, Safe);
 
 impl ConsumerGroups {
     /// Returns the holds of all groups on `partitions`. Fails unless every coordinator responds.
@@ -61,6 +74,23 @@ impl ConsumerGroups {
                 if all.get(&at).is_none_or(|lowest| hold < *lowest) {
                     all.insert(at, hold);
                 }
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns the offsets that nobody has used after `used_by_ms`, by partition and group. Fails
+    /// unless every coordinator responds, which one of an earlier release does not.
+    #[boxed]
+    pub(crate) async fn expiring_offsets(
+        &self,
+        used_by_ms: i64,
+        deadline: Instant,
+    ) -> Result<BTreeMap<TopicPartition, BTreeMap<String, u64>>, Error> {
+        let mut all: BTreeMap<TopicPartition, BTreeMap<String, u64>> = BTreeMap::new();
+        for reply in self.call_coordinators(GetExpiringOffsets { used_by_ms }, deadline).await {
+            for (group, at, offset) in reply?.0 {
+                all.entry(at).or_default().insert(group.to_string(), offset);
             }
         }
         Ok(all)
@@ -131,6 +161,28 @@ impl Serve<GetHolds> for ConsumerGroups {
         let since_ms = self.cluster.now_ms().saturating_sub(ACTIVE_PERIOD_MS);
         Ok(CoordinatorHolds(coordinator.groups.with_groups(|groups| {
             readers::holds(groups, &topics, &partitions, since_ms, starts_at_earliest)
+        })))
+    }
+}
+
+impl Serve<GetExpiringOffsets> for ConsumerGroups {
+    async fn serve(
+        &self,
+        target: &Target,
+        GetExpiringOffsets { used_by_ms }: GetExpiringOffsets,
+        deadline: Instant,
+    ) -> Result<ExpiringOffsets, NotServed> {
+        let coordinator = self.coordinator(target.group)?;
+        let context =
+            CoordinatorContext { groups: self, coordinator: &coordinator, target, deadline };
+        context.confirm_leadership().await?;
+        let image = self.router.image();
+        let topics = Topics::of(&image);
+        Ok(ExpiringOffsets(coordinator.groups.with_groups(|groups| {
+            let rows = readers::expiring(groups, &topics, used_by_ms).into_iter();
+            rows.filter(|(_, at, stored)| is_current_offset(&image, at, stored))
+                .map(|(name, at, stored)| (name.clone(), at.clone(), stored.offset.get()))
+                .collect()
         })))
     }
 }

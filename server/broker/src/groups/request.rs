@@ -187,6 +187,8 @@ pub struct Poll {
     /// A soft limit on the stored size of the returned batches. No batch is added once it is
     /// reached, but the first batch is always returned.
     pub bytes_max: usize,
+    /// The number of records after which no further partition is read.
+    pub records_max: u64,
     /// The confirmation of the last delivery.
     pub confirmation: Confirmation,
     /// The policy for records that were removed before the member read them.

@@ -16,9 +16,9 @@ use futures::TryStreamExt;
 use futures::stream;
 use jiff::Timestamp;
 use protocol::api::{Isolation, ResetRow};
-use protocol::{PartitionId, TopicPartition};
-use server_core::coordinator::Committer;
-use server_core::error::Error;
+use protocol::{PartitionId, TopicName, TopicPartition};
+use server_core::coordinator::{Committer, GroupName};
+use server_core::error::{Error, ErrorCause, ErrorKind};
 use server_core::fan_out::FanOut;
 use server_core::partition::{FetchFrom, Freshness};
 use server_core::tasks::boxed;
@@ -38,11 +38,7 @@ impl ConsumerGroups {
         reset: ResetOffsets,
         deadline: Instant,
     ) -> Result<Vec<ResetRow>, Error> {
-        let stored = self.committed_offsets(&reset.group, None).await?;
-        let stored: BTreeMap<(String, u32), u64> = stored
-            .into_iter()
-            .filter_map(|row| Some(((row.topic, row.partition), row.offset?)))
-            .collect();
+        let stored = self.stored_offsets(&reset.group).await?;
         let partitions = self.selected_partitions(&reset, stored.keys())?;
         let now_ms = Timestamp::now().as_millisecond();
         let rows: Vec<(TopicPartition, Option<u64>, u64)> = stream::iter(partitions)
@@ -57,23 +53,60 @@ impl ConsumerGroups {
             .in_order(LOOKUPS_IN_FLIGHT_MAX)
             .try_collect()
             .await?;
-        if !reset.dry_run && !rows.is_empty() {
-            let offset = |(tp, _, to): &(TopicPartition, Option<u64>, u64)| NewOffset {
-                at: tp.clone(),
-                offset: *to,
-                metadata: String::new(),
-                leader_epoch: None,
-            };
-            let offsets = rows.iter().map(offset).collect();
-            self.store_offsets(&reset.group, Committer::Operator, offsets, deadline).await?;
-        }
         let row = |(tp, from, to): (TopicPartition, Option<u64>, u64)| ResetRow {
             topic: tp.topic.to_string(),
             partition: tp.partition.0,
             from,
             to,
         };
-        Ok(rows.into_iter().map(row).collect())
+        let rows: Vec<ResetRow> = rows.into_iter().map(row).collect();
+        if !reset.dry_run {
+            self.apply_reset(&reset.group, &rows, deadline).await?;
+        }
+        Ok(rows)
+    }
+
+    /// Commits the offsets of a dry run. Fails if the group has committed others since, so a
+    /// repeated request moves it only once.
+    #[boxed]
+    pub async fn apply_reset(
+        &self,
+        group: &GroupName,
+        rows: &[ResetRow],
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let stored = self.stored_offsets(group).await?;
+        let mut offsets = Vec::new();
+        for ResetRow { topic, partition, from, to } in rows {
+            let current = stored.get(&(topic.clone(), *partition)).copied();
+            if current != *from && current != Some(*to) {
+                let message = format!(
+                    "nothing was changed, because the offset of group {group} in \
+                     {topic}-{partition} is no longer that of the dry run; repeat the dry run"
+                );
+                let error = Error::new(ErrorKind::PolicyViolation, message);
+                return Err(error.with_cause(ErrorCause::LossNotAccepted));
+            }
+            let at = TopicPartition::new(TopicName::new(topic)?, PartitionId(*partition));
+            offsets.push(NewOffset {
+                at,
+                offset: *to,
+                metadata: String::new(),
+                leader_epoch: None,
+            });
+        }
+        self.store_offsets(group, Committer::Operator, offsets, deadline).await
+    }
+
+    async fn stored_offsets(
+        &self,
+        group: &GroupName,
+    ) -> Result<BTreeMap<(String, u32), u64>, Error> {
+        let rows = self.committed_offsets(group, None).await?.into_iter();
+        Ok(rows.filter_map(|row| Some(((row.topic, row.partition), row.offset?))).collect())
     }
 
     /// Returns the partitions that `reset` selects.
@@ -96,7 +129,7 @@ impl ConsumerGroups {
         }
         if reset.topics.is_empty() && reset.partitions.is_empty() {
             for (topic, partition) in stored {
-                let name = protocol::TopicName::new(topic)?;
+                let name = TopicName::new(topic)?;
                 selected.insert(TopicPartition::new(name, PartitionId(*partition)));
             }
         }

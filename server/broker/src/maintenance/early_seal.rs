@@ -13,6 +13,7 @@ use server_core::retention::Retention;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::DiskState;
 use tokio::time::Instant;
 
 /// The size from which a segment is worth sealing.
@@ -73,6 +74,7 @@ pub(crate) async fn seal_early(router: Arc<Router>, replicas: Arc<Replicas>) {
             let group = partition.raft_group();
             let space = replicas.store().space();
             if space.free >= space.least / FREE_DIVISOR
+                && space.inode_state != DiskState::Full
                 && replicas.is_on_low_disk(group.id())
                 && let Some((_, _, topic, _)) = image.group(group.id())
                 && ActiveSegment::of(&partition, topic, sealed_at.contains_key(&group.id()))

@@ -45,7 +45,7 @@ pub(crate) mod what_if;
 pub(crate) use history::History;
 pub(crate) use outcome::{MovePlan, Reason};
 pub(crate) use projection::{Projection, Purpose};
-pub(crate) use repair::COORDINATOR_REPLICAS;
+pub(crate) use repair::DEFAULT_REPLICAS;
 pub(crate) use snapshot::{BrokerFacts, Condition, Disk, LogFacts, Snapshot, placements};
 
 use server_core::metadata::{BrokerState, Image};
@@ -92,6 +92,6 @@ pub(crate) fn may_have_work(image: &Image, snapshot: &Snapshot, goals: Goals) ->
         || brokers.any(|node| loses_replicas(node) && image.replica_count(node) > 0)
         || image.moves().next().is_some()
         || image.under_replicated().next().is_some()
-        || image.coordinators().any(|(_, it)| repair::missing_replicas(image, it) > 0)
+        || placements(image).any(|it| repair::missing_replicas(image, it) > 0)
         || (goals.protect && racks::narrow_groups(image).next().is_some())
 }

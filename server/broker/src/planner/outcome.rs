@@ -24,6 +24,8 @@ pub(crate) enum Reason {
     Abandon,
     Repair,
     Decommission,
+    /// The cluster has become large enough to replicate a partition.
+    Growth,
     Spread,
     /// The disk of this broker is low.
     Relief(NodeId),
@@ -57,7 +59,7 @@ impl Reason {
     /// Returns the cause that the metadata records.
     pub(crate) fn cause(self) -> MoveCause {
         match self {
-            Self::Abandon | Self::Repair => MoveCause::Repair,
+            Self::Abandon | Self::Repair | Self::Growth => MoveCause::Repair,
             Self::Decommission => MoveCause::Decommission,
             Self::Spread | Self::Relief(_) | Self::Balance => MoveCause::Balance,
         }
@@ -70,6 +72,7 @@ impl fmt::Display for Reason {
             Self::Abandon => write!(out, "abandon moves that cannot or need not finish"),
             Self::Repair => write!(out, "replace lost replicas"),
             Self::Decommission => write!(out, "empty a decommissioned broker"),
+            Self::Growth => write!(out, "replicate the partitions that have a single replica"),
             Self::Spread => write!(out, "restore the spread over racks"),
             Self::Relief(node) => write!(out, "free space on broker {node}"),
             Self::Balance => write!(out, "balance the brokers"),

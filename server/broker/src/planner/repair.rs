@@ -9,8 +9,8 @@ use super::snapshot::{Condition, placements};
 use raft::{GroupId, NodeId};
 use server_core::metadata::{BrokerState, Image, Placement};
 
-/// The number of replicas that lets a coordinator survive the loss of one broker.
-pub(crate) const COORDINATOR_REPLICAS: usize = 3;
+/// The number of replicas that lets a group survive the loss of one broker.
+pub(crate) const DEFAULT_REPLICAS: usize = 3;
 
 pub(super) fn plan(projection: &mut Projection<'_>) {
     let Projection { image, snapshot, .. } = *projection;
@@ -39,22 +39,26 @@ pub(super) fn plan(projection: &mut Projection<'_>) {
         match missing_replicas(image, placement) {
             0 => {}
             1 => place(projection, group, None, Purpose::Refill, Reason::Repair),
-            _ => replicate_coordinator(projection, group, position),
+            _ => replicate(projection, group, position),
         }
     }
 }
 
 /// Returns the number of replicas that a group lacks and that no move is adding.
 ///
-/// A group lacks one after it has dropped a damaged replica. A coordinator lacks two if it was
-/// created or recovered in a small cluster, because users cannot set its replication factor.
+/// A group lacks one after it has dropped a damaged replica. It lacks two if it has a single one
+/// that nobody chose, because it was created or recovered in a small cluster.
 pub(super) fn missing_replicas(image: &Image, placement: &Placement) -> usize {
-    let is_lone_coordinator =
-        placement.replicas.len() == 1 && image.is_coordinator(placement.group);
-    if image.move_of(placement.group).is_some() {
+    let group = placement.group;
+    // Users cannot set the replication factor of a coordinator, which has no topic.
+    let grows = || image.group(group).is_none_or(|(_, _, it, _)| image.grows_with_cluster(it));
+    if image.move_of(group).is_some() {
         0
-    } else if is_lone_coordinator && image.brokers().count() >= COORDINATOR_REPLICAS {
-        COORDINATOR_REPLICAS - 1
+    } else if placement.replicas.len() == 1
+        && grows()
+        && image.brokers().count() >= DEFAULT_REPLICAS
+    {
+        DEFAULT_REPLICAS - 1
     } else {
         placement.replication_factor() - placement.replicas.len()
     }
@@ -84,22 +88,29 @@ fn place(
     }
 }
 
-/// Adds both replicas or neither, because two replicas tolerate no more failures than one. Health
-/// has its own warning for such coordinators, so no unmet need is recorded.
-fn replicate_coordinator(projection: &mut Projection<'_>, group: GroupId, position: usize) {
+/// Adds both replicas or neither, because two replicas tolerate no more failures than one.
+fn replicate(projection: &mut Projection<'_>, group: GroupId, position: usize) {
     if !projection.snapshot.has_quorum(group) {
         return;
     }
+    let is_coordinator = projection.image.is_coordinator(group);
+    let reason = if is_coordinator { Reason::Repair } else { Reason::Growth };
     let original = projection.target(group).to_vec();
-    while projection.target(group).len() < COORDINATOR_REPLICAS {
-        let Ok(to) = projection.choose(group, None, Purpose::Repair, |_| true) else {
-            return projection.set_target(group, original);
-        };
-        projection.assign(group, None, to);
+    while projection.target(group).len() < DEFAULT_REPLICAS {
+        match projection.choose(group, None, Purpose::Repair, |_| true) {
+            Ok(to) => projection.assign(group, None, to),
+            Err(obstacle) => {
+                // Health has its own warning for coordinators.
+                if !is_coordinator {
+                    projection.record_unmet(reason, obstacle, projection.snapshot.bytes(group));
+                }
+                return projection.set_target(group, original);
+            }
+        }
     }
     // The first replica is the preferred leader. Rotating spreads the leaders over the brokers.
     let mut replicas = projection.target(group).to_vec();
-    replicas.rotate_left(position % COORDINATOR_REPLICAS);
+    replicas.rotate_left(position % DEFAULT_REPLICAS);
     projection.set_target(group, replicas);
-    projection.record_reason(group, Reason::Repair);
+    projection.record_reason(group, reason);
 }

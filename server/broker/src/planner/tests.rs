@@ -4,8 +4,10 @@ use super::model::{GIB, Model, nodes};
 use super::requests::{self, MoveRequest};
 use super::{Condition, Goals, History, Reason, placements, plan, racks, voters, what_if};
 use protocol::api::RepairOutlook;
+use protocol::levels::REPLICA_GROWTH_LEVEL;
 use raft::{GroupId, NodeId};
-use server_core::metadata::{Command, MoveCause, NewPlacement, placement};
+use server_core::metadata::image::SingleReplicaChoice;
+use server_core::metadata::{Command, MoveCause, NewPlacement, Software, placement};
 use std::time::Duration;
 use storage::DiskState;
 use tokio::time::Instant;
@@ -312,4 +314,33 @@ fn ten_thousand_partitions_are_planned() {
     let plan = plan(&model.image, &snapshot, Goals::ALL);
     assert_eq!(plan.moves[&Reason::Repair].len(), model.image.replica_count(NodeId(1)));
     assert_eq!(plan.moves[&Reason::Balance].len(), 256);
+}
+
+#[test]
+fn a_single_replica_that_nobody_chose_grows_once_three_brokers_can_hold_it() {
+    let lose_third: Event = |model| model.broker(3).condition = Condition::Lost;
+    let choose: Event = |model| {
+        let topics = model.image.topics().map(|(_, topic)| topic.id).collect();
+        let entry = SingleReplicaChoice { topics, command: None }.encode();
+        model.image.apply_entry(&entry, |_| Ok(())).unwrap().unwrap();
+    };
+    let nothing: Event = |_| {};
+    for (racks, level, event, added, obstacles) in [
+        ("---", REPLICA_GROWTH_LEVEL, nothing, vec![3, 3], 0),
+        ("-----", REPLICA_GROWTH_LEVEL, nothing, vec![3, 3], 0),
+        ("--", REPLICA_GROWTH_LEVEL, nothing, vec![], 0),
+        ("---", REPLICA_GROWTH_LEVEL - 1, nothing, vec![], 0),
+        ("---", REPLICA_GROWTH_LEVEL, choose, vec![], 0),
+        ("---", REPLICA_GROWTH_LEVEL, lose_third, vec![], 1),
+    ] {
+        let mut model = Model::new(racks, 100);
+        model.image.apply(Command::Finalize { software: Software::current(level) }).unwrap();
+        model.add_topic(vec![nodes(&[1]); 2], GIB);
+        event(&mut model);
+        let goals = Goals { protect: false, balance: false };
+        let planned = plan(&model.image, &model.snapshot(), goals);
+        let sizes: Vec<usize> =
+            planned.moves.values().flatten().map(|it| it.replicas.len()).collect();
+        assert_eq!((sizes, planned.obstacles().len()), (added, obstacles), "{racks}: {planned:?}");
+    }
 }

@@ -5,7 +5,7 @@ use super::settle::{CALLS_IN_FLIGHT_MAX, check_range};
 use crate::cluster::{Change, QUEUE_TOPICS_MAX, QueueChange, QueueOffsets};
 use crate::replicas::Fetch;
 use futures::{StreamExt, TryStreamExt, stream};
-use protocol::api::{Isolation, JobsAtRisk};
+use protocol::api::Isolation;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use server_core::config::share_defaults;
 use server_core::coordinator::GroupName;
@@ -53,23 +53,27 @@ impl Queues {
         self.submit(name, edit, Change::Queue, deadline).await
     }
 
-    /// Restarts a queue in some partitions. Also returns the scheduled jobs that this skips.
+    /// Validates an edit against this node's metadata. It precedes the guard, so that nobody
+    /// accepts the losses of an invalid change.
+    pub fn validate(&self, name: &GroupName, edit: &QueueEdit) -> Result<(), Error> {
+        self.cluster.check_caught_up()?;
+        validated_change(&self.router.image(), name, edit).map(drop)
+    }
+
+    /// Replaces the positions to which an edit resets a queue with their offsets, so that the guard
+    /// judges what is applied. Returns those offsets.
     #[boxed]
-    pub async fn reset(
+    pub async fn fix_resets(
         &self,
-        name: &GroupName,
-        positions: BTreeMap<TopicPartition, FetchFrom>,
-        deadline: Instant,
-    ) -> Result<(Arc<Queue>, JobsAtRisk), Error> {
-        let lookups = stream::iter(positions).map(|(at, from)| async move {
+        edit: &mut QueueEdit,
+    ) -> Result<BTreeMap<TopicPartition, u64>, Error> {
+        let lookups = stream::iter(edit.reset.clone()).map(|(at, from)| async move {
             Box::pin(self.resolve(&at, from)).await.map(|offset| (at, offset))
         });
         let offsets: BTreeMap<TopicPartition, u64> =
             lookups.in_any_order(CALLS_IN_FLIGHT_MAX).try_collect().await?;
-        let reset = offsets.iter().map(|(at, offset)| (at.clone(), FetchFrom::Offset(*offset)));
-        let edit = QueueEdit { reset: reset.collect(), ..QueueEdit::default() };
-        let lost = Box::pin(self.at_risk_below(offsets, Some(name.as_str()))).await?;
-        Ok((self.edit(name, edit, deadline).await?, lost))
+        edit.reset = offsets.iter().map(|(at, it)| (at.clone(), FetchFrom::Offset(*it))).collect();
+        Ok(offsets)
     }
 
     /// Creates a queue, and fails if a different one has its name.
@@ -89,8 +93,7 @@ impl Queues {
         self.submit(name, edit, Change::CreateQueue, deadline).await
     }
 
-    /// Changes a queue for a Kafka client. The cluster's defaults for share groups apply to a queue
-    /// that this creates, and to the settings that it resets.
+    /// Changes a queue for a Kafka client, with the cluster's defaults for share groups.
     #[boxed]
     pub async fn edit_share_group(
         &self,
@@ -98,6 +101,13 @@ impl Queues {
         mut edit: QueueEdit,
         deadline: Instant,
     ) -> Result<Arc<Queue>, Error> {
+        self.add_share_defaults(name, &mut edit);
+        self.edit(name, edit, deadline).await
+    }
+
+    /// Applies the cluster's defaults for share groups to a queue that an edit creates, and to the
+    /// settings that it resets.
+    pub fn add_share_defaults(&self, name: &GroupName, edit: &mut QueueEdit) {
         let image = self.router.image();
         let is_new = !image.has_queue(name.as_str());
         for (setting, default) in share_defaults::of(image.settings()) {
@@ -105,7 +115,6 @@ impl Queues {
                 edit.settings.entry(setting).or_default().get_or_insert(default);
             }
         }
-        self.edit(name, edit, deadline).await
     }
 
     /// Resolves the offsets of an edit, and sends it to the controller as the given kind of
@@ -119,8 +128,7 @@ impl Queues {
     ) -> Result<Arc<Queue>, Error> {
         self.cluster.check_caught_up()?;
         let image = self.router.image();
-        let mut change = unresolved_change(&image, name, &edit)?;
-        let planned = change.applied_to(&image)?;
+        let (mut change, planned) = validated_change(&image, name, &edit)?;
         let current = image.queue(name.as_str()).ok();
         if current.is_none() {
             Box::pin(self.check_name_is_free(&image, name)).await?;
@@ -137,12 +145,6 @@ impl Queues {
                     partitions
                         .map(|partition| (TopicPartition::new(name.clone(), partition), start)),
                 );
-            }
-        }
-        for at in edit.reset.keys() {
-            if !planned.topics.contains_key(&image.partition(&at.topic, at.partition)?.0.id) {
-                let message = format!("queue {name} does not read topic {}", at.topic);
-                return Err(Error::new(ErrorKind::InvalidRequest, message));
             }
         }
         change.subscribe.extend(self.resolve_all(&image, starts).await?);
@@ -236,6 +238,23 @@ impl Queues {
         };
         Ok(offset.min(stable.ends.high_watermark).max(stable.ends.log_start))
     }
+}
+
+/// Validates an edit. Returns its change and the resulting queue, both without the new offsets.
+fn validated_change(
+    image: &Image,
+    name: &GroupName,
+    edit: &QueueEdit,
+) -> Result<(QueueChange, Queue), Error> {
+    let change = unresolved_change(image, name, edit)?;
+    let planned = change.applied_to(image)?;
+    for at in edit.reset.keys() {
+        if !planned.topics.contains_key(&image.partition(&at.topic, at.partition)?.0.id) {
+            let message = format!("queue {name} does not read topic {}", at.topic);
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
+        }
+    }
+    Ok((change, planned))
 }
 
 /// Returns the change for an edit without its offsets, which is enough to validate it.

@@ -251,7 +251,7 @@ pub(crate) struct CountAtRisk {
 
 /// What removes records from a queue.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) enum Removal {
+pub(crate) enum Removal {
     /// A trim or a reset to this offset.
     Below(u64),
     Retention {

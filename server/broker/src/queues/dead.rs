@@ -17,6 +17,20 @@ use tokio::time::Instant;
 const LISTS_IN_FLIGHT_MAX: usize = 16;
 
 impl Queues {
+    /// Returns the offset of a queue's first dead record in a partition.
+    #[boxed]
+    pub(crate) async fn first_dead(
+        &self,
+        queue: &str,
+        at: &TopicPartition,
+        deadline: Instant,
+    ) -> Result<Option<u64>, Error> {
+        let target = self.router.partition(&at.topic, at.partition)?;
+        let call = ListDead { queue: queue.to_owned(), from: 0, max: 1 };
+        let dead = Box::pin(self.router.route(self, &target, call, deadline)).await?;
+        Ok(dead.first().map(|record| record.offset))
+    }
+
     /// Returns up to `max` dead records from a position on, ordered by topic, partition and offset,
     /// and the record after them.
     #[boxed]

@@ -14,6 +14,7 @@ use protocol::TopicName;
 use server_core::error::{Error, ErrorKind};
 use server_core::queue::{DyingRecord, QueueSettings, names};
 use server_core::tasks::blocking;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -84,12 +85,20 @@ impl Queues {
         };
         let covered = chunk.as_ref().map_or(0..log_start, |chunk| chunk.offsets.clone());
         let settings = &leader.update(|dispatcher, _| Arc::clone(&dispatcher.settings));
-        let mut writes = Vec::new();
+        // The letters of one key keep the order of their offsets. The others are independent.
+        let mut by_key: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for dying in dying.iter().filter(|it| covered.contains(&it.offset)) {
             let record = chunk.as_ref().and_then(|chunk| chunk.get(dying.offset).ok());
+            let key = record.and_then(|it| it.record.key()).ok_or(dying.offset);
+            by_key.entry(key).or_default().push((dying, record));
+        }
+        let mut writes = Vec::new();
+        for letters in by_key.into_values() {
             writes.push(async move {
-                self.write_letter(leader, settings, dying, record).await?;
-                leader.update(|dispatcher, _| dispatcher.mark_dead(dying.offset));
+                for (dying, record) in letters {
+                    self.write_letter(leader, settings, dying, record).await?;
+                    leader.update(|dispatcher, _| dispatcher.mark_dead(dying.offset));
+                }
                 Ok(())
             });
         }

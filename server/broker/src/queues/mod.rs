@@ -50,7 +50,7 @@ pub use admin::QueueEdit;
 pub use calls::PartitionDetails;
 pub(super) use calls::{
     Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetSchedules,
-    ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
+    ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Removal, Settle,
 };
 pub use jobs::JobFilter;
 pub use leader::{PendingCommit, QueueLeader};

@@ -1,27 +1,22 @@
 //! Counts the scheduled jobs that retention, a trim or a reset removes before their time.
 
 use super::Queues;
-use super::admin::QueueEdit;
 use super::calls::{CountAtRisk, GetSchedules, Removal, ScheduleStatus};
 use super::leader::QueueLeader;
-use super::settle::CALLS_IN_FLIGHT_MAX;
+use crate::replicas;
 use crate::routing::{NotServed, Serve, Target};
-use futures::{StreamExt, stream};
 use protocol::api::JobsAtRisk;
-use protocol::{PartitionId, TopicName, TopicPartition};
-use server_core::error::{Error, ErrorKind};
-use server_core::fan_out::{FanOut, join_all};
-use server_core::partition::FetchFrom;
+use protocol::{TopicName, TopicPartition};
+use server_core::error::Error;
+use server_core::fan_out::join_all;
 use server_core::queue::SCHEDULE_MS_MAX;
-use server_core::retention::{Extent, Removals, Retention};
-use server_core::tasks::{blocking, boxed};
+use server_core::retention::{Removals, Retention};
+use server_core::tasks::boxed;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The time that a count may take. It precedes a change, which must not wait for a long backlog.
-const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time that a broker spends on the status of its schedules.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The part of it in which it searches backlogs. The next request continues that search.
@@ -32,110 +27,21 @@ const REPLY_TIME: Duration = Duration::from_millis(500);
 const WARNING_PERCENT: u64 = 80;
 
 impl Queues {
-    /// Fails unless a change of a topic's settings is known to remove no jobs. It guards the
-    /// requests whose responses cannot report a loss.
+    /// Counts the jobs of a queue in one partition that a removal takes away before their time.
     #[boxed]
-    pub async fn check_settings_keep_jobs(
+    pub(crate) async fn count_scheduled(
         &self,
-        name: &TopicName,
-        changes: &BTreeMap<String, Option<String>>,
-    ) -> Result<(), Error> {
-        let count = Box::pin(self.at_risk_from_settings(name, changes)).await?;
-        require_none(count, &format!("the change of topic {name}"), "`ottla topic alter`")
-    }
-
-    /// Like [`Queues::check_settings_keep_jobs`], for an edit of a queue.
-    #[boxed]
-    pub async fn check_edit_keeps_jobs(&self, name: &str, edit: &QueueEdit) -> Result<(), Error> {
-        let count = Box::pin(self.at_risk_from_edit(name, edit)).await?;
-        require_none(
-            count,
-            &format!("the change of queue {name}"),
-            "`ottla queue reset` or `alter`",
-        )
-    }
-
-    /// Counts the jobs in the topics that an edit removes from a queue, and before the offsets to
-    /// which it resets the queue.
-    #[boxed]
-    pub async fn at_risk_from_edit(
-        &self,
-        name: &str,
-        edit: &QueueEdit,
-    ) -> Result<JobsAtRisk, Error> {
-        if edit.reset.is_empty() && edit.unsubscribe.is_empty() {
-            return Ok(JobsAtRisk::default());
-        }
-        self.cluster.check_caught_up()?;
-        let image = self.router.image();
-        if !image.has_queue(name) {
-            return Ok(JobsAtRisk::default());
-        }
-        let offsets = edit.reset.iter().filter_map(|(at, from)| {
-            if let FetchFrom::Offset(offset) = from { Some((at.clone(), *offset)) } else { None }
-        });
-        let skipped = self.at_risk_below(offsets.collect(), Some(name)).await?;
-        let mut left = edit.unsubscribe.clone();
-        left.retain(|topic| image.topic(topic).is_ok());
-        Ok([skipped, self.at_risk_in_topics(&left, Some(name)).await?].into_iter().sum())
-    }
-
-    /// Counts the jobs that a topic would lose after a change of its settings. A change that keeps
-    /// every record for at least as long counts none, so it is possible during any failure.
-    #[boxed]
-    pub async fn at_risk_from_settings(
-        &self,
-        name: &TopicName,
-        changes: &BTreeMap<String, Option<String>>,
-    ) -> Result<JobsAtRisk, Error> {
-        self.cluster.check_caught_up()?;
-        let image = self.router.image();
-        let topic = image.topic(name)?;
-        let planned = self.cluster.settings_after(topic, changes)?;
-        let Retention { ms, bytes } = planned.chosen_retention();
-        let current = &topic.settings;
-        // Which jobs these changes remove depends on later writes and evictions.
-        let is_unpredictable = (planned.cleaning().is_some() && current.cleaning().is_none())
-            || (current.is_tiered() && !planned.is_tiered());
-        if is_unpredictable && !self.at_risk_in_topics([name], None).await?.is_none() {
-            return Ok(JobsAtRisk::unknown());
-        }
-        if !planned.chosen_retention().is_stricter_than(&current.chosen_retention()) {
-            return Ok(JobsAtRisk::default());
-        }
-        let partitions = (0..topic.partition_count()).map(|number| {
-            (
-                TopicPartition::new(name.clone(), PartitionId(number)),
-                Removal::Retention { ms, bytes },
-            )
-        });
-        self.count_at_risk(partitions.collect(), None).await
-    }
-
-    /// Counts the jobs below some offsets, in one queue or in all.
-    #[boxed]
-    pub async fn at_risk_below(
-        &self,
-        offsets: BTreeMap<TopicPartition, u64>,
-        queue: Option<&str>,
-    ) -> Result<JobsAtRisk, Error> {
-        let removals = offsets.into_iter().map(|(at, end)| (at, Removal::Below(end)));
-        self.count_at_risk(removals.collect(), queue).await
-    }
-
-    /// Counts all jobs in some topics, in one queue or in all.
-    pub async fn at_risk_in_topics<'a>(
-        &self,
-        topics: impl IntoIterator<Item = &'a TopicName>,
-        queue: Option<&str>,
-    ) -> Result<JobsAtRisk, Error> {
-        let image = self.router.image();
-        let mut offsets = BTreeMap::new();
-        for name in topics {
-            let numbers = (0..image.topic(name)?.partition_count()).map(PartitionId);
-            offsets.extend(numbers.map(|it| (TopicPartition::new(name.clone(), it), u64::MAX)));
-        }
-        self.at_risk_below(offsets, queue).await
+        queue: &str,
+        at: &TopicPartition,
+        removal: Removal,
+        deadline: Instant,
+    ) -> JobsAtRisk {
+        let Ok(target) = self.router.partition(&at.topic, at.partition) else {
+            return JobsAtRisk::unknown();
+        };
+        let call = CountAtRisk { queue: queue.to_owned(), removal };
+        let count = Box::pin(self.router.route(self, &target, call, deadline)).await;
+        count.unwrap_or(JobsAtRisk::unknown())
     }
 
     /// Returns the next delivery time of each queue that has one, by the name of the queue.
@@ -188,35 +94,6 @@ impl Queues {
         let calls: Vec<_> =
             image.brokers().map(|it| self.call_broker(it.id, call.clone(), deadline)).collect();
         join_all(calls).await.into_iter().flatten().flatten().collect()
-    }
-
-    async fn count_at_risk(
-        &self,
-        removals: Vec<(TopicPartition, Removal)>,
-        only: Option<&str>,
-    ) -> Result<JobsAtRisk, Error> {
-        // Outdated metadata may lack a queue.
-        self.cluster.check_caught_up()?;
-        let image = self.router.image();
-        only.map(|name| image.queue(name)).transpose()?;
-        let mut calls = Vec::new();
-        for (at, removal) in removals {
-            let target = self.router.partition(&at.topic, at.partition)?;
-            let topic = image.topic(&at.topic)?.id;
-            for queue in image.queues().filter(|queue| queue.topics.contains_key(&topic)) {
-                if only.is_none_or(|it| it == queue.name) {
-                    calls
-                        .push((target.clone(), CountAtRisk { queue: queue.name.clone(), removal }));
-                }
-            }
-        }
-        let deadline = Instant::now() + COUNT_TIMEOUT;
-        let counts = stream::iter(calls).map(|(target, call): (Target, CountAtRisk)| async move {
-            let count = Box::pin(self.router.route(self, &target, call, deadline)).await;
-            count.unwrap_or(JobsAtRisk::unknown())
-        });
-        let counts: Vec<_> = counts.in_any_order(CALLS_IN_FLIGHT_MAX).collect().await;
-        Ok(counts.into_iter().sum())
     }
 
     /// Counts the jobs among `ranges` that are not due yet and are removed before they are.
@@ -331,16 +208,6 @@ fn search_ranges(leader: &QueueLeader) -> (Vec<TimedRange>, TimedRange) {
     })
 }
 
-/// Fails unless `count` is safe. `command` makes the same change after showing the loss.
-fn require_none(count: JobsAtRisk, change: &str, command: &str) -> Result<(), Error> {
-    count.verdict(change).require_safe().map_err(|reason| {
-        Error::new(
-            ErrorKind::PolicyViolation,
-            format!("{reason}; to make it anyway, use {command}"),
-        )
-    })
-}
-
 fn counted(jobs: u64, is_complete: bool) -> JobsAtRisk {
     let mut count = JobsAtRisk::default();
     count.jobs = jobs;
@@ -348,18 +215,6 @@ fn counted(jobs: u64, is_complete: bool) -> JobsAtRisk {
     count
 }
 
-/// Returns when `retention` removes the records of a leader's partition, including the evicted
-/// ones.
 async fn removals_of(leader: &QueueLeader, retention: Retention) -> Result<Removals, Error> {
-    let watermark = leader.replica.watermark();
-    let log = leader.replica.log().clone();
-    let local_start = log.first_offset().get();
-    let ends = blocking(move || log.record_ends()).await;
-    let failed = |reason: &dyn std::fmt::Display| {
-        Error::new(ErrorKind::PartitionBroken, format!("{}: {reason}", leader.target.name))
-    };
-    let (sealed, active) = ends.map_err(|it| failed(&it))?.map_err(|it| failed(&it))?;
-    let (sealed, active) = leader.log.tier().snapshot().extent_with(local_start, &sealed, active);
-    let (log_start, high_watermark) = (watermark.log_start, watermark.high_watermark);
-    Ok(retention.removals(Extent { sealed: &sealed, active, log_start, high_watermark }))
+    replicas::removals_of(&leader.replica, &leader.log.tier().snapshot(), retention).await
 }

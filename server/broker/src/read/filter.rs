@@ -3,8 +3,9 @@
 use super::caseless::{fold, fold_escaped};
 use memchr::memmem::Finder;
 use protocol::batch::RecordRef;
+use protocol::json_field::Pointer;
 use protocol::timestamp;
-use serde_json::Value;
+use serde_json::{Number, Value};
 use server_core::error::{Error, ErrorKind};
 
 /// The conditions of a search, as the user wrote them. A record matches if it meets all given
@@ -31,13 +32,46 @@ pub struct RecordFilter {
     contains: Option<Finder<'static>>,
     key: Option<Vec<u8>>,
     header: Option<(String, Option<Vec<u8>>)>,
-    json: Option<(String, Vec<u8>)>,
+    json: Option<FieldCondition>,
     /// Whether the expected texts are folded, so that those of a record must be too.
     ignores_case: bool,
     /// The start of the time range, in milliseconds since the Unix epoch.
     pub since: Option<i64>,
     /// The end of the time range, in milliseconds since the Unix epoch.
     pub(super) until: Option<i64>,
+}
+
+/// A field of a JSON value, and its expected text.
+#[derive(Debug)]
+struct FieldCondition {
+    pointer: Pointer,
+    expected: Vec<u8>,
+    /// The expected text, if every matching document without an escape contains it.
+    literal: Option<Box<Finder<'static>>>,
+}
+
+impl FieldCondition {
+    fn parse(text: &str) -> Option<Self> {
+        let (pointer, expected) = text.split_once('=')?;
+        // Objects, arrays and floats are compared in another spelling than that of the document.
+        let is_respelled = expected.starts_with(['{', '['])
+            || serde_json::from_str::<Number>(expected).is_ok_and(|number| number.is_f64());
+        Some(Self {
+            pointer: Pointer::parse(pointer)?,
+            expected: expected.as_bytes().to_vec(),
+            literal: (!is_respelled).then(|| Box::new(Finder::new(expected).into_owned())),
+        })
+    }
+
+    /// Returns the text of the field, unless the document cannot match.
+    fn text_in(&self, document: &[u8]) -> Option<String> {
+        let lacks_literal = self.literal.as_ref().is_some_and(|it| it.find(document).is_none());
+        if lacks_literal && memchr::memchr(b'\\', document).is_none() {
+            return None;
+        }
+        let found: Value = serde_json::from_slice(self.pointer.find(document)?).ok()?;
+        Some(if let Value::String(text) = found { text } else { found.to_string() })
+    }
 }
 
 /// The JSON of a record's key and value, where they were decoded with a schema.
@@ -61,9 +95,8 @@ impl RecordFilter {
             text.map(parse).transpose()
         };
         let json = conditions.json.as_ref().map(|json| {
-            let pair = json.split_once('=').filter(|(pointer, _)| pointer.starts_with('/'));
-            let pair = pair.map(|(pointer, value)| (pointer.to_owned(), value.as_bytes().to_vec()));
-            pair.ok_or_else(|| invalid(format!("json {json:?} is not /POINTER=VALUE")))
+            FieldCondition::parse(json)
+                .ok_or_else(|| invalid(format!("json {json:?} is not /POINTER=VALUE")))
         });
         let header = conditions.header.as_ref().map(|header| match header.split_once('=') {
             Some((name, value)) => (name.to_owned(), Some(value.as_bytes().to_vec())),
@@ -90,7 +123,11 @@ impl RecordFilter {
             contains: self.contains.map(|text| Finder::new(&fold(text.needle())).into_owned()),
             key: self.key.as_deref().map(fold),
             header: self.header.map(|(name, value)| (name, value.as_deref().map(fold))),
-            json: self.json.map(|(pointer, value)| (pointer, fold(&value))),
+            json: self.json.map(|field| FieldCondition {
+                expected: fold(&field.expected),
+                literal: None,
+                ..field
+            }),
             ignores_case: true,
             ..self
         }
@@ -136,14 +173,13 @@ impl RecordFilter {
                 .contains
                 .as_ref()
                 .is_none_or(|text| contains(text, value) || contains(text, key))
-            && self.json.as_ref().is_none_or(|(pointer, expected)| {
-                let document = value.and_then(|value| serde_json::from_slice(value).ok());
-                let found = document.as_ref().and_then(|value: &Value| value.pointer(pointer));
-                let text = |found: &Value| match found.as_str() {
-                    Some(text) => text.to_owned(),
-                    None => found.to_string(),
-                };
-                self.is_equal(expected, found.map(text).as_deref().map(str::as_bytes))
+            && self.json.as_ref().is_none_or(|field| {
+                value.is_some_and(|document| {
+                    let text = field.text_in(document);
+                    // Only a full parse rejects every invalid document, so a match pays for one.
+                    self.is_equal(&field.expected, text.as_deref().map(str::as_bytes))
+                        && serde_json::from_slice::<Value>(document).is_ok()
+                })
             })
     }
 }
@@ -184,14 +220,34 @@ mod tests {
             (SearchConditions { json: text("/customer/name=Ada"), ..none() }, true),
             (SearchConditions { json: text("/paid=true"), ..none() }, true),
             (SearchConditions { json: text("/paid=false"), ..none() }, false),
-            (SearchConditions { since: text("1000"), ..none() }, true),
-            (SearchConditions { since: text("1001"), ..none() }, false),
+            (SearchConditions { since: text("1970-01-01T00:00:01Z"), ..none() }, true),
+            (SearchConditions { since: text("1970-01-01T00:00:01.001Z"), ..none() }, false),
             (SearchConditions { key: text("k"), contains: text("Bob"), ..none() }, false),
         ];
         for (conditions, expected) in cases {
             assert_eq!(matches(&conditions, value), expected, "{conditions:?}");
         }
         assert!(!matches(&SearchConditions { json: text("/a=1"), ..none() }, "no JSON"));
+    }
+
+    #[test]
+    fn a_field_matches_in_any_spelling_but_only_in_a_valid_document() {
+        for (json, value, expected) in [
+            ("/a=Ada", r#"{"a":"\u0041da"}"#, true),
+            ("/a=100.0", r#"{"a":1e2}"#, true),
+            ("/a=[1,2]", r#"{"a":[1, 2]}"#, true),
+            (r#"/a={"x":1,"y":2}"#, r#"{"a":{"y":2,"x":1}}"#, true),
+            ("/1/a=", r#"[0,{"a":""}]"#, true),
+            ("/a=2", r#"{"a":1,"a":2}"#, true),
+            ("/a=1", r#"{"a":1,"a":2}"#, false),
+            ("/a=1", r#"{"a":1} x"#, false),
+            ("/a=1", r#"{"a":1,"b":1e999}"#, false),
+            ("/a=1", r#"{"a":1,"b":"\ud800"}"#, false),
+        ] {
+            let conditions =
+                SearchConditions { json: Some(json.to_owned()), ..SearchConditions::default() };
+            assert_eq!(matches(&conditions, value), expected, "{json} in {value}");
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! ```text
 //!   long_poll     a fetch that keeps waiting when it finds only holes
 //!   topic_fetch   one fetch from several partitions
+//!   wait          the wait for records in any of several partitions
 //!   gather        the concurrent reads of one response
 //!   search        a scan of a topic for the records that match a filter
 //!   filter        the conditions of a search
@@ -15,6 +16,7 @@ mod gather;
 mod long_poll;
 mod search;
 mod topic_fetch;
+mod wait;
 
 pub use filter::{DecodedText, RecordFilter, SearchConditions};
 pub(super) use gather::{CONCURRENT_READS_MAX, Gather};
@@ -22,3 +24,4 @@ pub use long_poll::long_poll;
 pub(super) use long_poll::{ends_wait, has_records};
 pub use search::{PageMatcher, SearchStep, TopicSearch};
 pub use topic_fetch::{PartitionReadResult, TopicFetch};
+pub use wait::{Holes, Wait};

@@ -5,9 +5,10 @@
 //! busy partition cannot use up the byte limit every time and starve the others.
 
 use super::gather::{CONCURRENT_READS_MAX, Gather};
-use super::long_poll::{ends_wait, has_records, long_poll};
+use super::long_poll::{ends_wait, has_records};
+use super::wait::{Holes, Wait};
 use crate::replicas::{Fetch, ReadSource, Replicas};
-use futures::stream::{self, FuturesUnordered, StreamExt};
+use futures::stream::{self, StreamExt};
 use protocol::PartitionId;
 use protocol::api::Isolation;
 use server_core::error::{Error, ErrorKind};
@@ -35,41 +36,46 @@ impl PartitionReadResult {
 pub struct TopicFetch<'a> {
     replicas: &'a Replicas,
     source: ReadSource,
-    fetches: &'a [Fetch],
+    /// The fetch of each read.
+    fetches: Vec<Fetch>,
     isolation: Isolation,
     reads: Vec<PartitionReadResult>,
 }
 
 impl<'a> TopicFetch<'a> {
     /// Reads all partitions without waiting. The `bytes_max` and `wait` of the first fetch apply to
-    /// the whole request.
+    /// the whole request, as `records_max` does.
     ///
     /// Fails only if every partition fails, with the first error.
     pub async fn start(
         replicas: &'a Replicas,
         source: ReadSource,
-        fetches: &'a [Fetch],
+        fetches: &[Fetch],
         isolation: Isolation,
+        records_max: u64,
     ) -> Result<Self, Error> {
         let first = ROUND_ROBIN.fetch_add(1, Ordering::Relaxed) % fetches.len().max(1);
         let mut order = fetches.to_vec();
         order.rotate_left(first);
         let bytes_max = fetches.first().map_or(0, |fetch| fetch.bytes_max);
         // Every partition reports its offsets, but only those that fit are read.
-        let locate = |fetch: Fetch| async move {
+        let quiet = replicas.quiet_reads(source, &order, isolation).await;
+        let locate = |(fetch, quiet): (Fetch, Option<PartitionRead>)| async move {
             let partition = fetch.partition;
-            PartitionReadResult {
-                partition,
-                result: replicas.locate(source, fetch, isolation).await,
-            }
+            let result = match quiet {
+                Some(read) => Ok(read),
+                None => replicas.locate(source, fetch, isolation).await,
+            };
+            PartitionReadResult { partition, result }
         };
-        let mut reads: Vec<_> =
-            stream::iter(order.clone()).map(locate).buffered(CONCURRENT_READS_MAX).collect().await;
+        let located = stream::iter(order.clone().into_iter().zip(quiet)).map(locate);
+        let mut reads: Vec<_> = located.buffered(CONCURRENT_READS_MAX).collect().await;
         let mut backlog = VecDeque::new();
-        for (index, (mut fetch, read)) in order.into_iter().zip(&reads).enumerate() {
+        for (index, (fetch, read)) in order.iter().zip(&reads).enumerate() {
             if let Ok(found) = &read.result
                 && found.from < found.end(isolation)
             {
+                let mut fetch = fetch.clone();
                 // The earliest offset may be trimmed before it is read.
                 if fetch.from != FetchFrom::Earliest {
                     fetch.from = FetchFrom::Offset(found.from);
@@ -82,7 +88,7 @@ impl<'a> TopicFetch<'a> {
             let fetch = Fetch { bytes_max, wait: Duration::ZERO, ..fetch };
             Some(async move { (index, replicas.read_from(source, fetch, isolation).await) })
         };
-        let mut gather = Gather::new(&replicas.node_memory().reads, bytes_max);
+        let mut gather = Gather::new(&replicas.node_memory().reads, bytes_max, records_max);
         while let Some((index, result)) = gather.next(&mut start).await {
             match &result {
                 Ok(found) => gather.add(found),
@@ -101,7 +107,7 @@ impl<'a> TopicFetch<'a> {
         }
         match error_if_all_failed(&reads) {
             Some(error) => Err(error.clone()),
-            None => Ok(Self { replicas, source, fetches, isolation, reads }),
+            None => Ok(Self { replicas, source, fetches: order, isolation, reads }),
         }
     }
 
@@ -109,28 +115,24 @@ impl<'a> TopicFetch<'a> {
     /// the wait expires.
     pub async fn finish(self) -> Result<Vec<PartitionReadResult>, Error> {
         let Self { replicas, source, fetches, isolation, mut reads } = self;
-        let may_wait = fetches.first().is_some_and(|fetch| fetch.wait > Duration::ZERO);
-        if !may_wait || reads.iter().any(PartitionReadResult::has_records) {
+        let wait = fetches.first().map_or(Duration::ZERO, |fetch| fetch.wait);
+        if wait.is_zero() || reads.iter().any(PartitionReadResult::has_records) {
             return Ok(reads);
         }
-        let mut waiting: FuturesUnordered<_> = reads
-            .iter()
-            .enumerate()
-            .filter_map(|(index, read)| {
+        let resolved =
+            fetches.into_iter().zip(&reads).enumerate().filter_map(|(index, (fetch, read))| {
+                // The resolved offset keeps `latest` at the end that the request first saw.
                 let from = FetchFrom::Offset(read.result.as_ref().ok()?.from);
-                let fetch = fetches.iter().find(|fetch| fetch.partition == read.partition)?;
-                // Use the resolved offset, so that `latest` means the end at the time of the
-                // request.
-                let fetch = Fetch { from, ..fetch.clone() };
-                Some(async move { (index, long_poll(replicas, source, fetch, isolation).await) })
-            })
-            .collect();
+                Some((index, Fetch { from, ..fetch }))
+            });
+        let (indexes, fetches): (Vec<usize>, Vec<Fetch>) = resolved.unzip();
+        let mut waiting = Wait::start(replicas, (source, isolation), fetches, wait, Holes::Pass);
         while let Some((index, result)) = waiting.next().await {
             match result {
                 Err(error) if error.kind == ErrorKind::ShuttingDown => return Err(error),
                 Ok(found) => {
                     let is_done = ends_wait(&found, isolation);
-                    if let Some(read) = reads.get_mut(index) {
+                    if let Some(read) = indexes.get(index).and_then(|it| reads.get_mut(*it)) {
                         read.result = Ok(found);
                     }
                     if is_done {

@@ -231,11 +231,16 @@ pub(crate) struct DiskUsageReport {
     pub(crate) state: DiskState,
     pub(crate) free: u64,
     pub(crate) total: u64,
+    /// The number of free inodes, if it is low. It travels in [`ReportScarceInodes`], because
+    /// earlier releases reject a longer report.
+    #[serde(skip)]
+    pub(crate) scarce_inodes: Option<u64>,
 }
 
 impl From<DiskSpace> for DiskUsageReport {
     fn from(space: DiskSpace) -> Self {
-        Self { state: space.state, free: space.free, total: space.total }
+        let scarce_inodes = space.free_inodes.filter(|_| space.inode_state != DiskState::Ample);
+        Self { state: space.state, free: space.free, total: space.total, scarce_inodes }
     }
 }
 
@@ -245,8 +250,14 @@ pub(crate) struct ReportDiskUsage(pub(crate) DiskUsageReport);
 
 declare_call!(ReportDiskUsage => (), 6, Safe);
 
+/// Notifies another broker that the caller's disk has only this many free inodes.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct ReportScarceInodes(pub(crate) u64);
+
+declare_call!(ReportScarceInodes => (), 229, Safe);
+
 plain_messages!(FetchBatches, GetTail, TrimLog, ReportDiskUsage, Produced, LogEnds);
-plain_messages!(ReadBatches, ReadReplica, GetStableEnds, StableEnds);
+plain_messages!(ReadBatches, ReadReplica, GetStableEnds, StableEnds, ReportScarceInodes);
 
 fn decode_batch(bytes: Bytes) -> io::Result<RecordBatch> {
     RecordBatch::stored(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))

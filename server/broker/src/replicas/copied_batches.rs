@@ -1,11 +1,11 @@
-//! Validates the batches and commit markers of the transactions that are copied into a partition.
+//! Validates the batches and markers of the transactions that are copied into a partition.
 
 use protocol::api::TransactionSpans;
 use protocol::batch::{BatchError, Decision, RecordBatch};
 use server_core::error::{Error, ErrorKind};
-use server_core::partition::{COPIED_SEQUENCE, OPEN_TRANSACTIONS_MAX};
+use server_core::partition::{COPIED_ABORT_SEQUENCE, COPIED_SEQUENCE, OPEN_TRANSACTIONS_MAX};
 
-/// Validates a batch or a commit marker of another log, and returns it as a copy stores it.
+/// Validates a batch or a marker of another log, and returns it as a copy stores it.
 pub(super) fn check_with_transaction(
     batch: RecordBatch,
     decompressed_bytes_max: usize,
@@ -23,14 +23,15 @@ pub(super) fn check_with_transaction(
             let plain = batch.check_copied(decompressed_bytes_max)?;
             Ok(plain.with_producer(producer_id, epoch, COPIED_SEQUENCE).into_transactional())
         }
-        Some(Decision::Commit) if batch.span() == 1 && batch.base_offset() >= 0 => {
-            let marker =
-                RecordBatch::marker(producer_id, epoch, Decision::Commit, batch.max_timestamp());
+        Some(decision) if batch.span() == 1 && batch.base_offset() >= 0 => {
+            let mut marker =
+                RecordBatch::marker(producer_id, epoch, decision, batch.max_timestamp());
+            if decision == Decision::Abort {
+                marker = marker.with_producer(producer_id, epoch, COPIED_ABORT_SEQUENCE);
+            }
             Ok(marker.with_base_offset(batch.base_offset()))
         }
-        Some(Decision::Commit | Decision::Abort) => {
-            Err(BatchError::Invalid("a copy takes only commit markers of one offset".to_owned()))
-        }
+        Some(_) => Err(BatchError::Invalid("a copy takes only markers of one offset".to_owned())),
     }
 }
 
@@ -71,7 +72,8 @@ mod tests {
         let copied = check_with_transaction(write(5), 0).unwrap();
         assert_eq!(copied, write(5).with_producer(5, 3, COPIED_SEQUENCE));
         assert!(check_with_transaction(write(-1), 0).is_err());
-        assert!(check_with_transaction(RecordBatch::marker(5, 3, Decision::Abort, 0), 0).is_err());
+        let abort = check_with_transaction(RecordBatch::marker(5, 3, Decision::Abort, 0), 0);
+        assert_eq!(abort.unwrap().base_sequence(), COPIED_ABORT_SEQUENCE);
     }
 
     #[test]

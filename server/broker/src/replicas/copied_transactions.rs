@@ -11,7 +11,9 @@ use crate::routing::{
 };
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use protocol::api::Isolation;
 use protocol::batch::RecordBatch;
+use protocol::levels::MOMENTS_LEVEL;
 use protocol::{PartitionId, TopicName};
 use raft::{NotAppended, Offset, Outcome};
 use serde::{Deserialize, Serialize};
@@ -37,6 +39,11 @@ const ABORTS_IN_FLIGHT_MAX: usize = 16;
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct ReadWithMarkers(FetchBatches);
 
+/// Reads like [`ReadWithMarkers`], but up to the high watermark, with open transactions and abort
+/// markers.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct ReadUndecided(FetchBatches);
+
 /// Appends batches like [`CopyBatches`], but keeps their transactions.
 #[derive(Debug, Clone)]
 pub(crate) struct CopyTransactions(pub(crate) CopyBatches);
@@ -50,7 +57,8 @@ pub enum EndCopied {
     Abort,
 }
 
-plain_messages!(ReadWithMarkers, EndCopied);
+plain_messages!(ReadWithMarkers, ReadUndecided, EndCopied);
+declare_call!(ReadUndecided => PartitionRead, 116, Safe);
 
 declare_call!(ReadWithMarkers => PartitionRead, 120, Safe);
 
@@ -83,9 +91,14 @@ impl Message for CopyTransactions {
 }
 
 impl Replicas {
-    /// Reads committed batches with their commit markers, without waiting for any.
+    /// Reads committed batches with their commit markers, without waiting for any. An uncommitted
+    /// read also has the open transactions and the abort markers, but no aborted records.
     #[boxed]
-    pub async fn read_with_markers(&self, fetch: Fetch) -> Result<PartitionRead, Error> {
+    pub async fn read_with_markers(
+        &self,
+        fetch: Fetch,
+        isolation: Isolation,
+    ) -> Result<PartitionRead, Error> {
         let Fetch { topic, partition, from, bytes_max, freshness, .. } = fetch;
         let target = self.router.partition(&topic, partition)?;
         let transfer_time = self.router.image().topic(&topic)?.settings.transfer_time();
@@ -93,11 +106,16 @@ impl Replicas {
         let call = FetchBatches { from, bytes_max, bytes_min: 1, wait: Duration::ZERO, freshness };
         let _permit = self.admission.fetch()?;
         let deadline = Instant::now() + READ_TIMEOUT + transfer_time;
+        if isolation == Isolation::Uncommitted {
+            self.router.image().require_level(MOMENTS_LEVEL, "an uncommitted read with markers")?;
+            let send = |call| self.router.route(self, &target, ReadUndecided(call), deadline);
+            return Box::pin(self.read_within_memory(&target, call, deadline, send)).await;
+        }
         let send = |call| self.router.route(self, &target, ReadWithMarkers(call), deadline);
         self.read_within_memory(&target, call, deadline, send).await
     }
 
-    /// Appends batches and commit markers of another log at their original offsets, for the session
+    /// Appends batches and markers of another log at their original offsets, for the session
     /// that claimed the topic.
     #[boxed]
     pub async fn copy_transactions(
@@ -210,6 +228,21 @@ impl Serve<ReadWithMarkers> for Replicas {
         deadline: Instant,
     ) -> Result<PartitionRead, NotServed> {
         self.read_log(target, fetch, ReadView::COPIED, deadline).await
+    }
+}
+
+impl Serve<ReadUndecided> for Replicas {
+    async fn serve(
+        &self,
+        target: &Target,
+        ReadUndecided(fetch): ReadUndecided,
+        deadline: Instant,
+    ) -> Result<PartitionRead, NotServed> {
+        let mut read = self.read_log(target, fetch, ReadView::UNDECIDED, deadline).await?;
+        let (partition, _) = self.partition(target)?;
+        let hidden = partition.hide_aborted(&mut read.fetched.batches).await;
+        hidden.map_err(|error| self.router.read_error(target, error))?;
+        Ok(read)
     }
 }
 

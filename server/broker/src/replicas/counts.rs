@@ -50,8 +50,17 @@ impl Replicas {
     /// the leader.
     #[boxed]
     pub async fn count_from(&self, at: &TopicPartition, start: u64) -> Result<Counted, Error> {
+        self.count_from_each(at, vec![start]).await
+    }
+
+    /// Like [`Self::count_from`], for each of `starts`.
+    pub(crate) async fn count_from_each(
+        &self,
+        at: &TopicPartition,
+        starts: Vec<u64>,
+    ) -> Result<Counted, Error> {
         let target = self.router.partition(&at.topic, at.partition)?;
-        let call = CountRecords { starts: vec![start], needs_leader: true };
+        let call = CountRecords { starts, needs_leader: true };
         Box::pin(self.router.route(self, &target, call, Instant::now() + READ_TIMEOUT)).await
     }
 

@@ -14,10 +14,10 @@
 //! file descriptors, is reopened automatically once the condition clears.
 
 use super::Replicas;
-use super::calls::{DiskUsageReport, ReportDiskUsage};
+use super::calls::{DiskUsageReport, ReportDiskUsage, ReportScarceInodes};
 use super::disk_topics::{DiskTopics, LocalTopics};
 use crate::routing::Target;
-use futures::future::join;
+use futures::future::join3;
 use parking_lot::Mutex;
 use raft::{Fault, GroupId, NodeId};
 use server_core::error::{Error, ErrorKind};
@@ -55,6 +55,7 @@ pub(super) enum Priority {
 pub(super) struct Disks {
     /// The last reports of the other brokers.
     usage: Reports<DiskUsageReport>,
+    scarce_inodes: Reports<u64>,
     topics: Reports<Arc<DiskTopics>>,
     local: LocalTopics,
     /// Notified by each check that finds such a disk.
@@ -101,6 +102,7 @@ impl Replicas {
         loop {
             ticker.tick().await;
             self.disks.usage.remove_expired();
+            self.disks.scarce_inodes.remove_expired();
             self.disks.topics.remove_expired();
             let store = self.store.clone();
             let space = match blocking(move || store.survey()).await {
@@ -119,7 +121,10 @@ impl Replicas {
                 self.disks.found_low.notify_waiters();
             }
             if space.state != DiskState::Ample || previous != DiskState::Ample {
-                join(self.broadcast_disk_usage(space.into()), self.broadcast_disk_topics()).await;
+                let report = DiskUsageReport::from(space);
+                let inodes = self.broadcast_scarce_inodes(report.scarce_inodes);
+                join3(inodes, self.broadcast_disk_usage(report), self.broadcast_disk_topics())
+                    .await;
             }
             previous = space.state;
             self.reopen_stopped();
@@ -135,6 +140,15 @@ impl Replicas {
         self.disks.usage.set(broker, Some(report).filter(|it| it.state != DiskState::Ample));
     }
 
+    /// Records that another broker's disk is short of inodes.
+    pub(crate) fn record_scarce_inodes(
+        &self,
+        broker: NodeId,
+        ReportScarceInodes(free): ReportScarceInodes,
+    ) {
+        self.disks.scarce_inodes.set(broker, Some(free));
+    }
+
     /// Records which topics fill another broker's disk.
     pub(crate) fn record_disk_topics(&self, broker: NodeId, topics: DiskTopics) {
         self.disks.topics.set(broker, Some(Arc::new(topics)));
@@ -147,6 +161,17 @@ impl Replicas {
         let others = image.brokers().map(|broker| broker.id).filter(|id| *id != self.router.id());
         let calls = others.map(|broker| {
             self.router.call_broker(broker, METADATA_GROUP, DiskTopics::clone(&topics), deadline)
+        });
+        drop(join_all(calls).await);
+    }
+
+    async fn broadcast_scarce_inodes(&self, free: Option<u64>) {
+        let Some(free) = free else { return };
+        let image = self.router.image();
+        let deadline = Instant::now() + CHECK_INTERVAL;
+        let others = image.brokers().map(|broker| broker.id).filter(|id| *id != self.router.id());
+        let calls = others.map(|broker| {
+            self.router.call_broker(broker, METADATA_GROUP, ReportScarceInodes(free), deadline)
         });
         drop(join_all(calls).await);
     }
@@ -184,7 +209,10 @@ impl Replicas {
         let disk = if broker == self.router.id() {
             Some(self.store.space().into())
         } else {
-            self.disks.usage.get(broker)
+            self.disks.usage.get(broker).map(|report| DiskUsageReport {
+                scarce_inodes: self.disks.scarce_inodes.get(broker),
+                ..report
+            })
         };
         disk.filter(|disk| disk.state != DiskState::Ample)
     }
@@ -303,20 +331,30 @@ pub(crate) fn describe_disk(node: NodeId, disk: DiskUsageReport) -> String {
         DiskState::Full => "is full",
     };
     let mib = |bytes: u64| bytes >> 20;
+    let inodes = disk.scarce_inodes.map(|free| format!(", but only {free} inodes"));
+    let inodes = inodes.unwrap_or_default();
     format!(
-        "the disk of broker {node} {condition}: {} of {} MiB are free",
+        "the disk of broker {node} {condition}: {} of {} MiB are free{inodes}",
         mib(disk.free),
         mib(disk.total)
     )
 }
 
 fn log_change(space: DiskSpace) {
-    let DiskSpace { total, free, least, state, .. } = space;
+    let DiskSpace { total, free, least, state, free_inodes, .. } = space;
     match state {
         DiskState::Ample => tracing::info!(free, total, "the disk has enough free space again"),
-        DiskState::Low => tracing::warn!(free, total, least, "the disk is low on space"),
+        DiskState::Low => {
+            tracing::warn!(free, total, least, free_inodes, "the disk is low on space");
+        }
         DiskState::Full => {
-            tracing::error!(free, total, least, "the disk is full: records are rejected");
+            tracing::error!(
+                free,
+                total,
+                least,
+                free_inodes,
+                "the disk is full: records are rejected"
+            );
         }
     }
 }
@@ -359,8 +397,16 @@ mod tests {
 
     #[test]
     fn disk_full_message_names_the_broker_and_its_free_space() {
-        let report = DiskUsageReport { state: DiskState::Full, free: 7 << 20, total: 48 << 20 };
+        let report = DiskUsageReport {
+            state: DiskState::Full,
+            free: 7 << 20,
+            total: 48 << 20,
+            scarce_inodes: None,
+        };
         let message = describe_disk(NodeId(3), report);
         assert_eq!(message, "the disk of broker 3 is full: 7 of 48 MiB are free");
+        let message =
+            describe_disk(NodeId(3), DiskUsageReport { scarce_inodes: Some(9), ..report });
+        assert!(message.ends_with("7 of 48 MiB are free, but only 9 inodes"), "{message}");
     }
 }

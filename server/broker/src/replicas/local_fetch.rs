@@ -50,6 +50,11 @@ struct FetchPlan {
     /// The partitions that have batches to return, with their indexes.
     reads: Vec<(usize, PlannedRead)>,
     bytes: usize,
+    /// The size that counts towards the minimum. As in Kafka, a partition with more records than
+    /// fit counts with its whole limit.
+    available: usize,
+    /// The number of partitions that have more records than fit.
+    full: usize,
     /// The downloads that other partitions need first. They do not delay the response.
     downloads: Vec<BoxFuture<'static, ()>>,
 }
@@ -82,17 +87,19 @@ impl Replicas {
                 }
             };
             let fetch = LocalFetch { replicas: self, reads, followers, isolation };
-            let FetchPlan { mut results, reads: planned, bytes, downloads } =
+            let FetchPlan { mut results, reads: planned, bytes, available, full, downloads } =
                 fetch.plan(limits.bytes_max).await;
             // A reader that does not wait would otherwise ask again and again until its first
             // download is complete.
             let needs_download = bytes == 0 && !downloads.is_empty();
             let wait_min = if needs_download { DOWNLOAD_WAIT_MIN } else { Duration::ZERO };
             let wait_deadline = started_at + limits.wait.max(wait_min);
-            let has_enough = bytes >= limits.bytes_min && !needs_download;
+            let can_grow = bytes == 0 || (full < reads.len() && available < limits.bytes_max);
+            let has_enough = (available >= limits.bytes_min || !can_grow) && !needs_download;
             let is_done = has_enough || results.iter().any(Result::is_err);
             if is_done || !can_change || Instant::now() >= wait_deadline {
                 let memory = fetch.execute(planned, limits.bytes_min, &mut results).await?;
+                drop_oversized(&mut results, reads.iter().map(|it| it.bytes_max), limits.bytes_max);
                 for (read, result) in reads.iter().zip(&results) {
                     if let Ok(found) = result {
                         self.traffic.record_fetched(
@@ -152,15 +159,22 @@ impl LocalFetch<'_> {
                     replica.plan(Offset::new(found.from), room, self.isolation).await
                 {
                     // Emptied batches have no planned size, but they advance the consumer.
-                    plan.bytes += planned.size.bytes().max(1);
-                    plan.reads.push((index, planned));
+                    let bytes = planned.size.bytes().max(1);
+                    plan.available += if planned.size.is_full() { room.max(bytes) } else { bytes };
+                    plan.full += usize::from(planned.size.is_full());
+                    if bytes <= room || plan.bytes == 0 {
+                        plan.bytes += bytes;
+                        plan.reads.push((index, planned));
+                    }
                 } else {
                     // A read reports the failure, or has the leader serve it.
                     result = Box::pin(self.read(index, room, None)).await;
                 }
             }
             let batches = result.iter().flat_map(|found| &found.batches);
-            plan.bytes += batches.map(|batch| batch.bytes().len()).sum::<usize>();
+            let bytes = batches.map(|batch| batch.bytes().len()).sum::<usize>();
+            plan.bytes += bytes;
+            plan.available += bytes;
             plan.results.push(result);
         }
         plan
@@ -245,5 +259,31 @@ impl LocalFetch<'_> {
 
     fn replica(&self, index: usize) -> Option<Partition> {
         self.follower(index).cloned().or_else(|| self.replicas.replica(&self.reads.get(index)?.at))
+    }
+}
+
+/// Shortens the results that exceed their own limit or the rest of `bytes_max`. Only the first one
+/// with batches may, so that its reader advances. A plan cannot ensure that, because it knows only
+/// the total size of small batches and their neighbours.
+fn drop_oversized(
+    results: &mut [ReadResult],
+    limits: impl Iterator<Item = usize>,
+    bytes_max: usize,
+) {
+    let mut total: usize = 0;
+    for (result, limit) in results.iter_mut().zip(limits) {
+        let Ok(read) = result else { continue };
+        let room = limit.min(bytes_max.saturating_sub(total));
+        let mut bytes = 0;
+        let is_first = total == 0;
+        let fitting = read.batches.iter().take_while(|batch| {
+            let with_batch = bytes + batch.bytes().len();
+            let fits = is_first || with_batch <= room;
+            bytes = if fits { with_batch } else { bytes };
+            fits
+        });
+        let count = fitting.count();
+        read.fetched.batches.truncate(count);
+        total += bytes;
     }
 }

@@ -15,6 +15,7 @@
 //!     ├── leader_local ── requests that are not forwarded, for clients that locate leaders
 //!     │                   themselves
 //!     ├── local_fetch ── their fetches from many partitions, within one reservation
+//!     ├── quiet ── the partitions that have nothing to read, in one call for each leader
 //!     ├── damaged_reads ── reads that the leader cannot serve from its damaged log
 //!     ├── forwarded ── the memory of reads that another broker serves
 //!     ├── nearest, follower_leases ── reads from the replica in the reader's rack
@@ -39,6 +40,7 @@ mod damaged_reads;
 mod decoding;
 mod disk_topics;
 mod disks;
+mod expiry;
 mod follower_leases;
 mod forwarded;
 mod held_back;
@@ -53,6 +55,7 @@ mod local_fetch;
 mod nearest;
 mod normalize;
 mod oldest;
+mod quiet;
 mod request;
 mod runaway;
 mod schema_ids;
@@ -67,16 +70,17 @@ pub(super) use append::PartitionBatches;
 pub use append::{Append, AppendOptions, AppendResult, NewRecord, RecordResult};
 pub(super) use calls::{
     AppendBatch, FetchBatches, GetStableEnds, GetTail, ReadBatches, ReadReplica, ReportDiskUsage,
-    TrimLog,
+    ReportScarceInodes, TrimLog,
 };
 pub use copied_transactions::EndCopied;
-pub(super) use copied_transactions::{CopyTransactions, ReadWithMarkers};
+pub(super) use copied_transactions::{CopyTransactions, ReadUndecided, ReadWithMarkers};
 pub(super) use copy::CopyBatches;
 pub(super) use counts::{CountRecords, Counted, SkipRecords};
 pub(super) use damaged_reads::ReadForLeader;
 pub(super) use disk_topics::DiskTopics;
 pub(crate) use disk_topics::format_size;
 pub(super) use disks::describe_disk;
+pub(super) use expiry::{GetExpiryEnd, removals_of};
 pub(super) use follower_leases::ConfirmFollower;
 pub(super) use held_back::GetHeldBack;
 pub(super) use history::{GetHistory, GetTransactionHistory};
@@ -87,7 +91,7 @@ pub use leader_append::{LocalAppendResult, StartedAppend};
 pub use leader_local::{LocalPartition, LocalProduce, LocalRead, ReadLimits};
 pub(super) use letters::AppendLetter;
 pub(super) use oldest::{FindOldest, OLDEST_STARTS_MAX, TimedRecord};
-
+pub(super) use quiet::{AwaitReadable, SharedFetch};
 pub use request::ReadSource;
 pub use request::{Durability, Fetch, Fetched, Produce, Produced};
 pub(super) use schema_log::GetRevision;

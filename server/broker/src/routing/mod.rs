@@ -534,6 +534,11 @@ impl Router {
         self.hints.get(group)
     }
 
+    /// Returns the broker that a call to `group` would try first, if one is known to lead it.
+    pub(crate) fn likely_leader(&self, group: GroupId) -> Option<NodeId> {
+        self.local_leader(group).or_else(|| self.hints.get(group))
+    }
+
     /// Returns a group's leader according to the local replica.
     fn local_leader(&self, group: GroupId) -> Option<NodeId> {
         self.node.group(group).as_ref().and_then(Group::leader)

@@ -104,10 +104,15 @@ impl Schemas {
         running.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
     }
 
-    /// Returns a schema of `catalog` in the form that decodes and encodes records. This call
-    /// blocks.
-    pub fn compile(&self, catalog: &Catalog, schema: &Arc<StoredSchema>) -> Lookup {
-        self.compiled.get(catalog, schema)
+    /// Returns a schema of `catalog` in the form that decodes records. This call blocks.
+    pub fn decoder(&self, catalog: &Catalog, schema: &Arc<StoredSchema>) -> Lookup {
+        self.compiled.decoder(catalog, schema)
+    }
+
+    /// Returns a schema of `catalog` in the form that encodes records, whose patterns count towards
+    /// the limit of the cache. This call blocks.
+    pub fn encoder(&self, catalog: &Catalog, schema: &Arc<StoredSchema>) -> Lookup {
+        self.compiled.encoder(catalog, schema)
     }
 
     pub(super) fn memory(&self) -> MemoryPart {

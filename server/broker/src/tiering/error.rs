@@ -16,6 +16,12 @@ pub(super) enum TieringError {
     )]
     Superseded,
     #[error(
+        "every running broker has a new data directory, address or machine, so this cluster may be a \
+         clone; it uploads and deletes nothing. If it was moved, or the original is gone, run `ottla \
+         recover tier`"
+    )]
+    Moved,
+    #[error(
         "its --tier-location lacks the cluster's newest generation, so it is an outdated copy or has \
          lost that object; give all brokers the same location, or accept this one with `ottla recover \
          tier`"

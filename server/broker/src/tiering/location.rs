@@ -5,6 +5,7 @@
 //! that its cluster [owns](super::ownership) the location.
 
 use super::error::TieringError;
+use super::fingerprint::NodeFingerprint;
 use super::ownership::Ownership;
 use super::{Tiering, check_interval};
 use crate::cluster::{has_tiered_topic, marker_path};
@@ -35,6 +36,7 @@ pub(super) struct LocationState {
     /// The other brokers whose last check has failed.
     failing_peers: BTreeSet<NodeId>,
     pub(super) ownership: Ownership,
+    pub(super) fingerprint: Option<NodeFingerprint>,
 }
 
 /// Asks a broker whether its last check of the location has failed.
@@ -96,6 +98,10 @@ impl Tiering {
             let is_used = is_needed || image.tier_location().number() > 0;
             drop(image);
             let checked = if is_used { self.check_ownership().await } else { Ok(false) };
+            if matches!(checked, Ok(true)) {
+                // A copy of the directory must have the fingerprint once it refers to any object.
+                Box::pin(self.save_fingerprint()).await;
+            }
             self.record_check(checked, is_needed);
             self.live.pause(check_interval).await;
         }

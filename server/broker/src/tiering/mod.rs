@@ -4,9 +4,11 @@
 //! ```text
 //!   location        checks that this node reaches the cluster's bucket
 //!   ownership       proves that no copy of the cluster uses it
+//!   fingerprint     detects a copy that starts while its original is stopped
 //!   sealing         seals the segments that no append seals in time
 //!   leader          begins and ends tiering, uploads records and evicts them
 //!   manifests       describes each partition in the bucket
+//!   moments         stores the ends at which a restore has whole transactions
 //!   sweep           deletes the objects that a partition has dropped, and finds missing ones
 //!   deleted_topics  deletes the objects of deleted topics
 //!   status          reports sizes, lag and failures
@@ -19,9 +21,11 @@
 mod deleted_topics;
 mod discard;
 mod error;
+mod fingerprint;
 mod leader;
 mod location;
 mod manifests;
+mod moments;
 mod ownership;
 mod recovery;
 mod sealing;
@@ -29,6 +33,8 @@ mod status;
 mod sweep;
 
 pub(crate) use discard::{DiscardOffsets, ForceDiscard};
+pub(crate) use fingerprint::CheckFingerprint;
+pub use fingerprint::NodeFingerprint;
 pub(crate) use location::CheckLocation;
 pub(crate) use ownership::ChangeLocation;
 pub use recovery::StoredPartition;
@@ -40,6 +46,7 @@ pub use status::{
 use crate::cluster::{Cluster, has_tiered_topic};
 use crate::replicas::Replicas;
 use crate::routing::Router;
+use crate::transactions::Transactions;
 use location::LocationState;
 use manifests::Described;
 use parking_lot::Mutex;
@@ -73,6 +80,8 @@ pub struct Tiering {
     object_bytes_max: u64,
     has_new_store: Notify,
     location: Mutex<LocationState>,
+    /// Keeps an older row of the fingerprint from replacing a newer one.
+    fingerprint_lock: tokio::sync::Mutex<()>,
     /// The newest manifest of each partition that this node leads.
     manifests: Mutex<BTreeMap<GroupId, Described>>,
     /// When this node first saw records in each segment that is not uploaded, by its first offset.
@@ -100,6 +109,7 @@ impl Tiering {
             object_bytes_max,
             has_new_store: Notify::new(),
             location: Mutex::default(),
+            fingerprint_lock: tokio::sync::Mutex::new(()),
             manifests: Mutex::default(),
             segment_times: Mutex::default(),
             deletions: Mutex::default(),
@@ -107,7 +117,7 @@ impl Tiering {
     }
 
     /// Runs for the lifetime of the broker.
-    pub(crate) async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>, transactions: &Transactions) {
         // Without a location, a tier that was disabled must still be ended.
         while !self.has_store()
             && !has_tiered_topic(&self.router.image())
@@ -121,8 +131,10 @@ impl Tiering {
         tokio::join!(
             Box::pin(self.watch_location()),
             Box::pin(self.watch_peers()),
+            Box::pin(self.settle_fingerprint()),
             Box::pin(self.keep_sealing()),
             Box::pin(self.maintain_all()),
+            Box::pin(self.keep_storing_moments(transactions)),
             Box::pin(self.keep_sweeping()),
             Box::pin(self.keep_removing_topics())
         );

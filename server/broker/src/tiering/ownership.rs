@@ -11,7 +11,8 @@
 //! | one that this cluster has replaced | stops: the location is an old copy |
 //!
 //! A cluster that has just started cannot know whether it is a copy. So it lets several periods
-//! pass before its first generation, and the original, if it runs, moves ahead meanwhile.
+//! pass before its first generation, and the original, if it runs, moves ahead meanwhile. If
+//! the original is stopped, only the [fingerprints](super::fingerprint) tell them apart.
 
 use super::error::TieringError;
 use super::leader::deadline;
@@ -92,6 +93,11 @@ impl Ownership {
     /// Returns whether the stored generation, which must be the cluster's, is recent enough.
     fn is_proved(&self) -> bool {
         self.baseline.is_some_and(|baseline| self.stored_number() > baseline)
+    }
+
+    /// Returns whether the cluster has added a generation since the start, or had none before it.
+    pub(super) fn excludes_clone(&self) -> bool {
+        self.is_proved() || self.baseline == Some(0)
     }
 
     /// Returns how much longer the location must stay unchanged to show that nobody uses it.
@@ -209,6 +215,9 @@ impl Tiering {
         }
         let period = self.period();
         if self.location.lock().ownership.is_due(period) {
+            if self.may_be_clone() {
+                return Err(TieringError::Moved);
+            }
             // Another broker may have been faster, and the next check tries again in any case.
             self.advance_generation(stored, 1).await.ok();
         }
@@ -281,7 +290,8 @@ impl Tiering {
         Box::pin(self.replicas.await_current_metadata(deadline())).await?;
         let after = self.router.image();
         let generation = stored.map(|it| it.generation);
-        if !is_damaged && [&before, &after].iter().any(|it| it.tier_location().owns(generation)) {
+        let is_owned = [&before, &after].iter().any(|it| it.tier_location().owns(generation));
+        if is_owned && !is_damaged && !self.may_be_clone() {
             return Ok(false);
         }
         let period = self.period();
@@ -312,7 +322,12 @@ impl Tiering {
                 format!("it takes {seconds} s more to see that no cluster uses the location");
             return Err(refusal(ErrorKind::NotReady, &reason));
         }
+        // They may be of a history whose offsets this cluster is going to reuse.
+        let deleted = Box::pin(self.delete_moments(<[i64]>::to_vec)).await;
+        deleted.map_err(|error| refusal(ErrorKind::NotReady, &error))?;
         Box::pin(self.advance_generation(stored, TAKEOVER_STEP)).await?;
+        self.confirm_fingerprint();
+        Box::pin(self.save_fingerprint()).await;
         tracing::warn!(replaced = ?generation, "took over the tier's location, as requested");
         self.remote()
             .add_event("tier-taken-over", "the cluster took over its tier location".into());

@@ -1,6 +1,7 @@
 //! The replica of a transaction coordinator on this node, and the unreplicated state of its leader.
 
 use super::Transactions;
+use super::gate::CommitGate;
 use crate::routing::{NotServed, Target};
 use parking_lot::{Mutex, MutexGuard};
 use raft::{Group, Proposal, Role};
@@ -45,6 +46,7 @@ pub(super) struct Coordinator {
     leadership: Mutex<Leadership>,
     /// Notified when the markers of a transaction are all committed.
     pub(super) finished: watch::Sender<()>,
+    pub(super) gate: CommitGate,
 }
 
 /// What the leader knows in addition to the replicated state. It is valid for one term.
@@ -94,7 +96,8 @@ impl Observed {
 
 impl Coordinator {
     pub(super) fn new(group: Group, state: TransactionsReader) -> Self {
-        Self { group, state, leadership: Mutex::default(), finished: watch::Sender::new(()) }
+        let (leadership, gate) = Default::default();
+        Self { group, state, leadership, finished: watch::Sender::new(()), gate }
     }
 
     /// Returns the current term if this replica is the leader.
@@ -156,6 +159,7 @@ impl Leader<'_> {
     /// Proposes an action and returns its result. The command also records the transactions that
     /// have completed, which saves a round of replication between two transactions.
     pub(super) async fn execute(&self, action: Action) -> Result<Reply, NotServed> {
+        let admitted = self.coordinator.gate.admit(&action).await;
         let command = Command::Transaction(TransactionCommand {
             completed: self.completed_for(&action),
             at_ms: self.transactions.cluster.now_ms(),
@@ -165,6 +169,9 @@ impl Leader<'_> {
         let proposal = Proposal::command(storage::codec::encode(&command));
         let outcome = propose(&self.coordinator.group, proposal, None, self.deadline).await;
         let appended = self.transactions.router.check_appended(&self.target, outcome)?;
+        if let Some(mut admitted) = admitted {
+            admitted.has_result = true;
+        }
         let result: TransactionResult =
             storage::codec::decode(&appended.answer).map_err(|error| {
                 let message = format!("{}: cannot decode its response: {error}", self.target.name);

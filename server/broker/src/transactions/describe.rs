@@ -144,7 +144,11 @@ impl Transactions {
 
     /// Aborts the open transaction of an id, fences its epoch, and returns the id's new state.
     #[boxed]
-    pub async fn abort(&self, id: &TransactionalId) -> Result<TransactionView, Error> {
+    pub async fn abort(
+        &self,
+        id: &TransactionalId,
+        started_at_ms: Option<i64>,
+    ) -> Result<TransactionView, Error> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         let call = DescribeTransaction { id: id.clone() };
         let (summary, _, _, serial) = self.call_coordinator(id, call, deadline).await?;
@@ -152,6 +156,12 @@ impl Transactions {
             let message = format!("{id} has no open transaction: its state is {}", summary.state);
             return Err(Error::new(ErrorKind::InvalidTransactionState, message));
         };
+        if started_at_ms.is_some_and(|seen| Some(seen) != summary.started_at_ms) {
+            let message = format!(
+                "nothing was aborted: that transaction of {id} has ended, and another is open"
+            );
+            return Err(Error::new(ErrorKind::InvalidTransactionState, message));
+        }
         let call = AbortTransaction { id: id.clone(), serial, cause: AbortCause::Operator };
         self.call_coordinator(id, call, deadline).await?;
         tracing::info!(transactional_id = %id, "an operator aborted a transaction");

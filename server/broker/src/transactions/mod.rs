@@ -8,6 +8,8 @@
 //!   coordinator ── a coordinator's replica, and what its leader remembers
 //!   driver      ── the leader's background work: markers, timeouts and expiry
 //!   orphans     ── ends transactions that their coordinator has lost
+//!   barrier     ── the moments of backups and mirrors, at which no transaction is committing
+//!   gate        ── the pause of one coordinator's commits for such a moment
 //!   describe    ── listing, descriptions, aborts by an operator, and statistics
 //!   calls       ── the calls between brokers
 //! ```
@@ -17,15 +19,18 @@
 //! all are committed.
 
 mod archive;
+mod barrier;
 mod calls;
 mod coordinator;
 mod describe;
 mod driver;
+mod gate;
 mod orphans;
 mod producer;
 mod request;
 mod write;
 
+pub(super) use barrier::{GetMomentEnds, PauseCommits, ResumeCommits};
 pub use calls::TransactionFilter;
 pub(super) use calls::{
     AbortTransaction, AppendInTransaction, CommitInTransaction, DescribeTransaction,

@@ -1,6 +1,7 @@
 //! Permits for large decompressions. Only a few run at once, so that threads remain available for
 //! other requests.
 
+use super::unfinished_batches::UnfinishedBatches;
 use crate::error::{Error, ErrorKind};
 use crate::stages::{self, Stage};
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -18,6 +19,8 @@ pub struct DecompressionLimiter {
     queue: Mutex<PermitState>,
     freed: Condvar,
     wait_max: Duration,
+    /// The batches whose decompression can be skipped.
+    pub unfinished: UnfinishedBatches,
 }
 
 #[derive(Debug)]
@@ -33,7 +36,7 @@ impl DecompressionLimiter {
     /// Creates a semaphore with `permits` permits. A request waits at most `wait_max` for a permit.
     pub fn new(permits: usize, wait_max: Duration) -> Self {
         let queue = Mutex::new(PermitState { free: permits, waiting: 0 });
-        Self { queue, freed: Condvar::new(), wait_max }
+        Self { queue, freed: Condvar::new(), wait_max, unfinished: UnfinishedBatches::new(0) }
     }
 
     fn queue(&self) -> MutexGuard<'_, PermitState> {

@@ -9,6 +9,7 @@
 //!     decompression    permits for large decompressions
 //!     request_time     the thread time that a request uses
 //!     unauthenticated  connections that have not authenticated
+//!     unfinished_batches  the decompressed batches in which pages have ended
 //! ```
 
 mod budget;
@@ -16,6 +17,7 @@ mod decompression;
 mod pool;
 mod request_time;
 mod unauthenticated;
+mod unfinished_batches;
 
 pub use budget::{
     Budget, ConcurrencyLimit, ConcurrencyPermit, MemoryReservation, ResponseBuffer,
@@ -24,6 +26,7 @@ pub use budget::{
 pub use decompression::{DecompressionLimiter, INLINE_BYTES_MAX, block_if_large};
 pub use pool::MemoryPool;
 pub use request_time::timed;
+pub use unfinished_batches::UnfinishedBatches;
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;

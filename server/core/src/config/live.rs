@@ -97,6 +97,11 @@ impl LiveConfig {
         self.change(|_, cluster| cluster.clone_from(settings));
     }
 
+    /// Returns the configuration that this node has under these cluster-wide settings.
+    pub fn with_cluster(&self, settings: &ClusterSettings) -> Config {
+        layered(&self.0.sources.lock().0, settings)
+    }
+
     /// Updates the node's local values of the dynamic settings from `next`.
     pub fn reload(&self, next: &Config) {
         self.change(|local, _| LIVE.iter().for_each(|name| take(local, name, next)));
@@ -106,13 +111,7 @@ impl LiveConfig {
         let mut sources = self.0.sources.lock();
         let (local, cluster) = &mut *sources;
         change(local, cluster);
-        let mut effective = local.clone();
-        for (name, value) in &*cluster {
-            // The value was validated when it was set, but possibly by a different version.
-            if let Ok(parsed) = parse_setting(name, value) {
-                take(&mut effective, name, &parsed);
-            }
-        }
+        let effective = layered(local, cluster);
         // The lock on the sources keeps concurrent changes in order.
         if *self.current() != effective {
             self.0.effective.send_replace(Arc::new(effective));
@@ -157,6 +156,17 @@ impl LiveConfig {
         views.sort_by(|a, b| a.name.cmp(&b.name));
         views
     }
+}
+
+fn layered(local: &Config, cluster: &ClusterSettings) -> Config {
+    let mut effective = local.clone();
+    for (name, value) in cluster {
+        // The value was validated when it was set, but possibly by a different version.
+        if let Ok(parsed) = parse_setting(name, value) {
+            take(&mut effective, name, &parsed);
+        }
+    }
+    effective
 }
 
 /// Validates a change to a cluster-wide setting, and returns the default configuration with that

@@ -16,6 +16,7 @@ impl Config {
         let presence = |is_set: bool| if is_set { "set" } else { "" }.to_owned();
         let location = |url: Option<&str>| without_credentials(url.unwrap_or_default());
         let admins: BTreeSet<&str> = self.oidc_admins.iter().map(String::as_str).collect();
+        let prefix = if self.oidc_issuer.is_some() { self.oidc_prefix() } else { "" };
         let settings = [
             ("allow-plaintext", self.allow_plaintext.to_string()),
             ("audit-file", presence(self.audit_file.is_some())),
@@ -34,7 +35,7 @@ impl Config {
             ("oidc-audience", self.oidc_audience.clone()),
             ("oidc-issuer", location(self.oidc_issuer.as_deref())),
             ("oidc-user-claim", self.oidc_user_claim.clone()),
-            ("oidc-user-prefix", self.oidc_user_prefix.clone().unwrap_or_default()),
+            ("oidc-user-prefix", prefix.to_owned()),
             ("public-metrics", self.public_metrics.to_string()),
             ("rack", presence(self.rack.is_some())),
             ("rebalance-delay-ms", ms(self.rebalance_delay)),
@@ -98,6 +99,8 @@ mod tests {
             ("--memory-limit-bytes 256MiB", "", true),
             ("--repair-after-ms 15m", "", true),
             ("--oidc-admin a,b", "--oidc-admin b,a", true),
+            ("--oidc-issuer a", "--oidc-issuer a --oidc-user-prefix sso:", true),
+            ("--oidc-issuer a", "--oidc-issuer a --oidc-user-prefix=", false),
             ("--tier-location=", "", true),
             ("--tier-location s3://b/p/", "--tier-location s3://b/p", true),
             ("--tier-location s3://b/p", "--tier-location s3://b/q", false),

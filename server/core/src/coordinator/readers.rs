@@ -16,6 +16,7 @@ use super::group::Group;
 use super::groups::Groups;
 use super::member::MemberSpec;
 use super::name::GroupName;
+use super::offsets::Committed;
 use super::subscription::{Resolver, Subscription};
 use super::target::Topics;
 use protocol::{TopicName, TopicPartition};
@@ -68,6 +69,28 @@ pub fn holds(
         }
     }
     holds
+}
+
+/// Returns the offsets that expire if nobody uses them, under a retention that reaches those last
+/// used at `used_by_ms`. It errs towards expiry, because it ignores when the last subscriber of a
+/// topic left a group that still has members.
+pub fn expiring<'a>(
+    groups: &'a Groups,
+    topics: &Topics,
+    used_by_ms: i64,
+) -> Vec<(&'a GroupName, &'a TopicPartition, &'a Committed)> {
+    let mut rows = Vec::new();
+    for (name, _, offsets) in groups.iter() {
+        let is_abandoned = groups.idle_since_ms(name).is_some_and(|since| since <= used_by_ms);
+        let in_use = topics_in_use(groups, name, topics);
+        for (at, stored) in offsets.iter() {
+            let is_unused = in_use.as_ref().is_some_and(|it| !it.contains(at.topic.as_str()));
+            if is_abandoned || (is_unused && stored.committed_at_ms <= used_by_ms) {
+                rows.push((name, at, stored));
+            }
+        }
+    }
+    rows
 }
 
 /// Returns the groups that have committed in a topic or subscribe to it.
@@ -149,6 +172,26 @@ mod tests {
         ] {
             let expected = holds.then(|| (5, "g".to_owned()));
             assert_eq!(held(&after(commands.clone()), false), expected, "{commands:?}");
+        }
+    }
+
+    #[test]
+    fn only_offsets_that_nobody_has_used_since_are_expiring() {
+        let commit = |at_ms| commit_at("g", "t", 5, at_ms);
+        let reader = |topic| join("g", spec("m", &[topic]));
+        let leave = |at_ms| Command::Leave { group: group("g"), member: member("m"), at_ms };
+        for (commands, expected) in [
+            (vec![commit(100)], 1),
+            (vec![commit(101)], 0),
+            (vec![commit(0), reader("t")], 0),
+            (vec![commit(100), reader("u")], 1),
+            (vec![commit(101), reader("u")], 0),
+            (vec![commit(0), reader("t"), leave(100)], 1),
+            (vec![commit(0), reader("t"), leave(101)], 0),
+            (vec![commit(0), commit_at("g", "u", 1, 101)], 0),
+        ] {
+            let groups = after(commands.clone());
+            assert_eq!(expiring(&groups, &catalog(), 100).len(), expected, "{commands:?}");
         }
     }
 

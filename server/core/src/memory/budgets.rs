@@ -1,8 +1,10 @@
 //! Divides a node's memory limit among its caches and buffers.
 //!
-//! Each budget is a number of 64ths of the limit, up to a size beyond which more does not help. The
-//! budgets that hold different bytes add up to about three quarters. The rest is for replicas,
-//! connections, replicated state and the allocator.
+//! Each cache and buffer gets a number of 64ths of the limit, up to a size beyond which more does
+//! not help. Replicas and connections divide what these and a reserve leave.
+//!
+//! Invariant: unless a setting raises one, the budgets that hold different bytes fit the limit
+//! together.
 
 use crate::config::{Config, ConfigError, DECOMPRESSED_BATCH_BYTES_MAX};
 use crate::process::{container_memory, machine_memory};
@@ -17,6 +19,8 @@ const MIB: usize = 1 << 20;
 pub const REPLICA_BYTES: usize = 64 << 10;
 /// The memory use of an idle client connection with TLS.
 const CONNECTION_BYTES: usize = 32 << 10;
+/// The 64ths of the limit that no budget gets. They are for replicated state and the allocator.
+const RESERVED_PARTS: usize = 2;
 /// The limit on a system that does not report its memory.
 const ASSUMED_BYTES: usize = 2048 * MIB;
 /// The largest request that the limits of one client address admit.
@@ -72,17 +76,20 @@ impl MemoryLimit {
         *LIMIT
     }
 
+    /// Returns whether a setting is above a limit that is known.
+    pub fn is_exceeded_by(self, bytes: usize) -> bool {
+        bytes > self.bytes && self.source != LimitSource::Assumed
+    }
+
     /// Applies the setting. It cannot exceed a limit at which the kernel kills the process.
     fn with_setting(self, setting: Option<usize>) -> Result<Self, ConfigError> {
         match setting {
             None => Ok(self),
-            Some(bytes) if bytes > self.bytes && self.source != LimitSource::Assumed => {
-                Err(ConfigError(format!(
-                    "memory-limit-bytes is {} MiB, but this node can use only {self}: lower the \
+            Some(bytes) if self.is_exceeded_by(bytes) => Err(ConfigError(format!(
+                "memory-limit-bytes is {} MiB, but this node can use only {self}: lower the \
                  setting, or remove it",
-                    bytes.div_ceil(MIB)
-                )))
-            }
+                bytes.div_ceil(MIB)
+            ))),
             Some(bytes) => Ok(Self { bytes, source: LimitSource::Setting }),
         }
     }
@@ -136,6 +143,11 @@ impl MemoryBudgets {
         Self::within(MemoryLimit::of_system().with_setting(config.memory_limit_bytes)?, config)
     }
 
+    /// Returns the part of `decompression` that keeps the batches in which HTTP pages have ended.
+    pub fn unfinished_batches(&self) -> usize {
+        (self.decompression / 8).min(32 * MIB)
+    }
+
     fn within(limit: MemoryLimit, config: &Config) -> Result<Self, ConfigError> {
         let defaults = Config::default();
         let explicit = |name: &str, field: fn(&Config) -> usize| {
@@ -159,8 +171,7 @@ impl MemoryBudgets {
         // A full queue blocks threads, so the limits of proposals and peers must apply before it.
         store.write_queue = (proposals + 8 * part).min(store.write_queue);
         let outgoing = share(12, 1024 * MIB).max(2 * two_requests);
-        let connections = 8 * part / CONNECTION_BYTES;
-        Ok(Self {
+        let buffers = Self {
             limit,
             incoming: share(6, 1024 * MIB).max(two_requests),
             outgoing,
@@ -183,7 +194,18 @@ impl MemoryBudgets {
             queue_caches: share(2, 208 * MIB),
             tier_caches: share(4, 304 * MIB),
             tier_uploads: share(4, 128 * MIB),
-            replicas_max: setting("replicas-max", |it| it.replicas_max, 16 * part / REPLICA_BYTES),
+            replicas_max: 0,
+            http_connections_max: 0,
+            kafka_connections_max: 0,
+        };
+
+        let has_tier = config.tier_location.as_deref().is_some_and(|it| !it.is_empty());
+        let left =
+            limit.bytes.saturating_sub(buffers.buffer_bytes(has_tier) + RESERVED_PARTS * part);
+        let replicas = config.replicas_max.min(left / 2 / REPLICA_BYTES);
+        let connections = (left - replicas * REPLICA_BYTES) / 2 / CONNECTION_BYTES;
+        Ok(Self {
+            replicas_max: setting("replicas-max", |it| it.replicas_max, replicas),
             http_connections_max: setting(
                 "http-connections-max",
                 |it| it.http_connections_max,
@@ -194,7 +216,19 @@ impl MemoryBudgets {
                 |it| it.kafka_connections_max,
                 connections,
             ),
+            ..buffers
         })
+    }
+
+    /// Returns the total of the caches and buffers, without those that hold the bytes of others.
+    fn buffer_bytes(&self, has_tier: bool) -> usize {
+        let peers = &self.transport.request_bytes_max;
+        let clients = self.incoming + self.outgoing + self.decompression + self.fetch_sessions;
+        // The state has a database, and so do the logs of the `sled` engine.
+        let store = self.tail_cache + 2 * self.store.database_cache + self.store.sealed_indexes;
+        let features = self.compaction + self.key_indexes + self.queue_caches;
+        let tier = if has_tier { self.tier_caches + self.tier_uploads } else { 0 };
+        clients + peers.data + peers.call + peers.catch_up + store + features + tier
     }
 }
 
@@ -260,15 +294,15 @@ mod tests {
     #[test]
     fn defaults_follow_the_limit_and_explicit_settings_do_not() {
         for (mib, flags, expected) in [
-            (256, "", (16, 12, 32, 1024)),
-            (512, "", (32, 24, 64, 2048)),
+            (256, "", (16, 12, 32, 608)),
+            (512, "", (32, 24, 64, 1216)),
             (2048, "", (64, 64, 128, 4000)),
             (65_536, "", (64, 64, 128, 4000)),
-            (65_536, "--memory-limit-bytes 512MiB", (32, 24, 64, 2048)),
+            (65_536, "--memory-limit-bytes 512MiB", (32, 24, 64, 1216)),
             (512, "--produce-bytes-max 128MiB --replicas-max 4000", (32, 24, 128, 4000)),
-            (512, "--tail-cache-bytes 64MiB", (64, 21, 58, 1856)),
-            (512, "--tail-cache-bytes 1MiB", (1, 24, 64, 2048)),
-            (1024, "--http-body-bytes-max 64MiB", (44, 64, 89, 2848)),
+            (512, "--tail-cache-bytes 64MiB", (64, 21, 58, 1206)),
+            (512, "--tail-cache-bytes 1MiB", (1, 24, 64, 1464)),
+            (1024, "--http-body-bytes-max 64MiB", (44, 64, 89, 2717)),
         ] {
             let it = budgets(mib, flags).unwrap();
             let found = (it.tail_cache / MIB, it.request / MIB, it.produce / MIB, it.replicas_max);
@@ -290,23 +324,52 @@ mod tests {
     }
 
     #[test]
-    fn the_budgets_leave_a_fifth_of_any_limit() {
-        for mib in [256, 300, 512, 1024, 4096, 1 << 20] {
-            let it = budgets(mib, "").unwrap();
-            let peers = it.transport.request_bytes_max;
-            let buffers = it.incoming
-                + it.outgoing
-                + it.decompression
-                + peers.data
-                + peers.call
-                + peers.catch_up;
-            let caches = it.tail_cache
-                + 2 * it.store.database_cache
-                + it.store.sealed_indexes
-                + it.fetch_sessions
-                + it.key_indexes;
-            let features = it.compaction + it.queue_caches + it.tier_caches + it.tier_uploads;
-            assert!(buffers + caches + features <= mib * MIB / 5 * 4, "{it:?}");
+    fn replicas_and_connections_divide_what_the_buffers_leave() {
+        for (mib, without_tier, with_tier) in [
+            (256, (608, 608), (352, 352)),
+            (512, (1216, 1216), (704, 704)),
+            (1024, (2432, 2432), (1408, 1408)),
+            (2048, (4000, 7008), (3456, 3456)),
+            (4096, (4000, 8192), (4000, 8192)),
+        ] {
+            for (flags, expected) in [("", without_tier), ("--tier-location /tier", with_tier)] {
+                let it = budgets(mib, flags).unwrap();
+                assert_eq!((it.replicas_max, it.http_connections_max), expected, "{mib} {flags}");
+                assert_eq!(it.kafka_connections_max, it.http_connections_max);
+            }
+        }
+    }
+
+    #[test]
+    fn all_budgets_together_fit_any_limit() {
+        for (mib_min, flags) in [
+            (256, ""),
+            (256, "--tier-location /tier"),
+            (568, "--tier-location /tier --http-body-bytes-max 64MiB"),
+            (1264, "--tier-location /tier --tail-cache-bytes 1GiB"),
+        ] {
+            for mib in [mib_min, mib_min + 44, 2 * mib_min, 1907, 2048, 4096, 1 << 20] {
+                let it = budgets(mib, flags).unwrap();
+                let peers = it.transport.request_bytes_max;
+                let has_tier = flags.contains("tier");
+                let parts = [
+                    it.incoming,
+                    it.outgoing,
+                    it.decompression,
+                    peers.data + peers.call + peers.catch_up,
+                    it.tail_cache,
+                    2 * it.store.database_cache + it.store.sealed_indexes,
+                    it.fetch_sessions,
+                    it.key_indexes,
+                    it.compaction,
+                    it.queue_caches,
+                    usize::from(has_tier) * (it.tier_caches + it.tier_uploads),
+                    it.replicas_max * REPLICA_BYTES,
+                    (it.http_connections_max + it.kafka_connections_max) * CONNECTION_BYTES,
+                ];
+                assert!(parts.iter().sum::<usize>() + 8 * MIB <= mib * MIB, "{flags}: {it:?}");
+                assert!(it.replicas_max.min(it.http_connections_max) >= 352, "{flags}: {it:?}");
+            }
         }
     }
 }

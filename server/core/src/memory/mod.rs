@@ -32,7 +32,7 @@ pub struct NodeMemory {
 
 impl NodeMemory {
     pub fn new(budgets: MemoryBudgets) -> Self {
-        decompression::set_limit(budgets.decompression);
+        decompression::set_limit(budgets.decompression - budgets.unfinished_batches());
         let incoming = MemoryPool::new(budgets.incoming, "all requests (see memory-limit-bytes)");
         let outgoing = MemoryPool::new(budgets.outgoing, "all responses (see memory-limit-bytes)");
         let reads = Arc::new(ReadMemory::new(&outgoing, budgets.reads));

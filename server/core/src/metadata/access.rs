@@ -82,7 +82,22 @@ impl AccessTable {
 
     /// Returns the ACLs that name this user, without those of its roles and of `User:*`.
     pub fn rules_of(&self, name: &UserName) -> impl Iterator<Item = &Rule> {
-        let principal = name.principal();
+        self.rules_naming(name.principal())
+    }
+
+    /// Returns whether `user` is deleted or denied something, and `other` would escape that.
+    pub fn restricts_more(&self, user: &UserName, other: &UserName) -> bool {
+        let applies_to_other = |rule: &Rule| {
+            let mut principals = self.principals(other).into_iter();
+            principals.any(|principal| self.has_rule(&Rule { principal, ..rule.clone() }))
+        };
+        let is_admitted = self.users.contains_key(other) || self.rules_of(other).any(Rule::allows);
+        let mut rules = self.principals(user).into_iter().flat_map(|it| self.rules_naming(it));
+        (self.is_deleted(user) && !is_admitted)
+            || rules.any(|rule| !rule.allows() && !applies_to_other(rule))
+    }
+
+    fn rules_naming(&self, principal: String) -> impl Iterator<Item = &Rule> {
         // Rules sort by principal and then by host, and no stored rule has an empty host.
         let first = Rule {
             principal: principal.clone(),

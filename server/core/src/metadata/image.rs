@@ -22,6 +22,7 @@
 //!   there.
 //! - From feature level 7 on, the number of a topic's key homes never changes.
 //! - From feature level 7 on, a deletion of `_schemas` is never forgotten.
+//! - A single replica is recorded as chosen only from feature level 8 on, for an existing topic.
 //! - The running totals equal those that are computed from the rest of the image.
 //! - The coordinators are created by a single command, and their number never changes afterwards.
 //!
@@ -37,10 +38,13 @@ mod old_formats;
 mod queues;
 mod racks;
 mod recovery;
+mod single_replicas;
 mod totals;
 
 pub use moves::Move;
 pub use recovery::Recreation;
+pub(super) use single_replicas::CHOICE_VERSION;
+pub use single_replicas::SingleReplicaChoice;
 pub(super) use totals::{empty_topic_bytes, replica_list_bytes, string_bytes};
 
 use super::access::AccessTable;
@@ -58,10 +62,11 @@ use crate::error::{Error, ErrorKind};
 use crate::history::rules::{LOST_SCHEMAS_LEVEL, REQUEST_KEYS_LEVEL, TIER_MANIFESTS_LEVEL};
 use crate::invariants::enforce;
 use moves::Relocation;
+use protocol::levels::REPLICA_GROWTH_LEVEL;
 use protocol::partitioner::murmur2;
 use protocol::{PartitionId, TopicName};
 use raft::NodeId;
-use rpds::RedBlackTreeMapSync as PersistentMap;
+use rpds::{RedBlackTreeMapSync as PersistentMap, RedBlackTreeSetSync as PersistentSet};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -163,6 +168,9 @@ pub struct Image {
     /// The recoveries of the metadata. [`Image::encode`] writes them separately.
     #[serde(skip)]
     forks: Vec<Fork>,
+    /// The topics whose single replica was chosen. [`Image::encode`] writes them separately.
+    #[serde(skip)]
+    pub(super) single_replica_topics: PersistentSet<Uuid>,
     /// The owner of each Raft group, derived from `topics` and `coordinators`.
     #[serde(skip)]
     pub(super) groups: PersistentMap<GroupId, RaftGroupOwner>,
@@ -204,6 +212,7 @@ impl Default for Image {
             key_homes: PersistentMap::default(),
             has_deleted_registry: false,
             forks: Vec::new(),
+            single_replica_topics: PersistentSet::default(),
             groups: PersistentMap::default(),
             names: PersistentMap::default(),
             totals: Totals::default(),
@@ -455,6 +464,11 @@ impl Image {
         if storage::codec::version_of(entry) == recovery::RECREATION_VERSION {
             return Ok(self.recreate(storage::codec::decode(entry)?));
         }
+        if storage::codec::version_of(entry) == CHOICE_VERSION {
+            let choice: SingleReplicaChoice = storage::codec::decode(entry)?;
+            choice.command.as_ref().map(check).transpose()?;
+            return Ok(self.apply_choice(choice));
+        }
         let command = storage::codec::decode(entry)?;
         check(&command)?;
         Ok(self.apply(command))
@@ -514,8 +528,12 @@ impl Image {
             Command::Finalize { software } => {
                 let is_raised = software.level > self.software.level;
                 if is_raised {
+                    let had_choices = self.has_level(REPLICA_GROWTH_LEVEL);
                     self.software = software;
                     self.forget_removed_brokers();
+                    if !had_choices && self.has_level(REPLICA_GROWTH_LEVEL) {
+                        self.presume_single_replica_choices();
+                    }
                 }
                 is_raised
             }
@@ -792,6 +810,7 @@ impl Image {
         if self.key_homes.remove_mut(&id) {
             self.totals.placed_bytes -= KEY_HOMES_BYTES;
         }
+        self.single_replica_topics.remove_mut(&id);
         self.unsubscribe_queues(id);
         self.has_deleted_registry |=
             self.has_level(LOST_SCHEMAS_LEVEL) && name.as_str() == crate::registry::TOPIC;

@@ -6,11 +6,17 @@
 //! retention time would delete records, and an old ACL would restore a revoked right.
 
 use super::command::Command;
-use super::image::Image;
+use super::image::{CHOICE_VERSION, Image, SingleReplicaChoice};
 use std::io;
 
 /// Applies an entry that follows a lost command, or returns a description of the dropped change.
 pub fn apply_after_loss(image: &mut Image, entry: &[u8]) -> io::Result<Option<String>> {
+    if storage::codec::version_of(entry) == CHOICE_VERSION {
+        let SingleReplicaChoice { topics, command } = storage::codec::decode(entry)?;
+        image.apply_choice(SingleReplicaChoice { topics, command: None }).ok();
+        let Some(command) = command else { return Ok(None) };
+        return apply_after_loss(image, &storage::codec::encode(&command));
+    }
     // The ownership of the tier location is restored by `ottla recover tier`, and a coordinator
     // that was recreated shows as a missing log.
     if storage::codec::version_of(entry) != 1 {

@@ -54,6 +54,7 @@ impl Image {
             + moved
             + removed
             + self.forks().len() * 8 * NUMBER_BYTES_MAX
+            + self.single_replica_topics.size() * UUID_BYTES_MAX
             + self.totals.access_bytes
             + settings
             + self.origins().bytes_max()

@@ -1,9 +1,9 @@
 //! The transactions that a mirror or a restore copies into a partition.
 //!
-//! The source has committed them, and they keep the offsets of their batches and markers. They have
-//! no coordinator and no `Open` command: a transactional batch without a sequence number begins
-//! one. Until its marker arrives, it holds back the last stable offset. If the copy ends before
-//! that, abort markers hide its records.
+//! They keep the offsets of their batches and markers. They have no coordinator and no `Open`
+//! command: a transactional batch without a sequence number begins one. Until its marker arrives,
+//! it holds back the last stable offset. If the copy ends before that, the partition appends abort
+//! markers of its own, which *cut* the copy off from its source.
 
 use protocol::api::{CopyCut, TransactionSpan, TransactionSpans};
 use protocol::batch::Decision;
@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 
 /// The sequence number of a copied batch. The batches of producers have none that is negative.
 pub const COPIED_SEQUENCE: i32 = -1;
+/// The sequence number of a copied abort marker, which is no cut. All other markers have -1.
+pub const COPIED_ABORT_SEQUENCE: i32 = 0;
 
 /// The replicated state of the copied transactions, which is also its checkpoint format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,10 +32,12 @@ impl CopiedTransactions {
         producer_id: i64,
         offset: u64,
         decision: Decision,
+        sequence: i32,
     ) -> Option<TransactionSpan> {
         let ended = self.spans.end(producer_id)?;
         match decision {
             Decision::Commit => self.commits_end = offset + 1,
+            Decision::Abort if sequence == COPIED_ABORT_SEQUENCE => {}
             Decision::Abort => {
                 let mut cut = CopyCut::default();
                 cut.start = self.cut.filter(|it| it.end == offset).map_or(offset, |it| it.start);

@@ -86,22 +86,26 @@ pub struct ReadView {
     pub isolation: Isolation,
     /// Whether the reader interprets markers and aborted transactions itself.
     pub is_raw: bool,
-    /// Whether a reader that is not raw gets the commit markers.
-    has_commits: bool,
+    /// Whether a reader that is not raw gets the commit markers, and the abort markers too if it
+    /// reads open transactions.
+    has_markers: bool,
 }
 
 impl ReadView {
     /// The view of a reader that knows nothing about transactions.
     pub const COMMITTED: Self = Self::filtered(Isolation::Committed);
     /// The view of a backup or a mirror, which must know where each committed transaction ends.
-    pub const COPIED: Self = Self { has_commits: true, ..Self::COMMITTED };
+    pub const COPIED: Self = Self { has_markers: true, ..Self::COMMITTED };
+
+    /// The same up to the high watermark. [`Partition::hide_aborted`] completes it.
+    pub const UNDECIDED: Self = Self { isolation: Isolation::Uncommitted, ..Self::COPIED };
 
     pub const fn filtered(isolation: Isolation) -> Self {
-        Self { isolation, is_raw: false, has_commits: false }
+        Self { isolation, is_raw: false, has_markers: false }
     }
 
     pub const fn raw(isolation: Isolation) -> Self {
-        Self { isolation, is_raw: true, has_commits: false }
+        Self { isolation, is_raw: true, has_markers: false }
     }
 }
 
@@ -112,12 +116,15 @@ pub(super) fn hide_batches(
     aborted: &[AbortedTransaction],
     view: ReadView,
 ) {
-    let hides_aborted = view.isolation == Isolation::Committed && !view.is_raw;
+    // The tier lists its aborts in any read, and the local index no longer has those.
+    let hides_aborted =
+        view.has_markers || (view.isolation == Isolation::Committed && !view.is_raw);
     let aborted = AbortedSet::new(if hides_aborted { aborted } else { &[] });
     for batch in batches.iter_mut().filter(|batch| batch.is_transactional()) {
         let is_hidden = if batch.is_control() {
+            let is_commit = || matches!(batch.decision(), Ok(Some(Decision::Commit)));
             let is_wanted = view.is_raw
-                || (view.has_commits && matches!(batch.decision(), Ok(Some(Decision::Commit))));
+                || (view.has_markers && (view.isolation == Isolation::Uncommitted || is_commit()));
             // Some Kafka clients cannot parse a marker that compaction has emptied.
             !is_wanted || batch.record_count() == 0
         } else {
@@ -207,6 +214,44 @@ impl Partition {
         }
     }
 
+    /// Replaces the batches of all transactions that have been aborted by now with holes. Their
+    /// markers stay, because the reader may have got their earlier batches.
+    pub async fn hide_aborted(
+        &self,
+        batches: &mut [RecordBatch],
+    ) -> Result<(), PartitionReadError> {
+        if let Some((index, offsets)) = abort_lookup(self.state.transactions.aborts(), batches) {
+            let found = blocking(move || index.overlapping(offsets)).await;
+            let aborted =
+                found.map_err(|error| PartitionReadError::Broken(error.to_string()))??;
+            let aborted = AbortedSet::new(&aborted);
+            for batch in batches.iter_mut().filter(|it| it.is_transactional() && !it.is_control()) {
+                if aborted.has_batch(batch) {
+                    *batch = batch.to_hole();
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads as [`Partition::read_blocking`] does, without waiting for the disk. Returns `None` if
+    /// that fails, or if the read may need the index of aborted transactions.
+    pub(super) fn read_cached(
+        &self,
+        offsets: Range<Offset>,
+        bytes_max: usize,
+        isolation: Isolation,
+    ) -> Option<StoredBatches> {
+        let is_ahead = |index: AbortIndex| index.end > offsets.start.get();
+        if isolation == Isolation::Committed
+            && self.state.transactions.aborts().is_some_and(is_ahead)
+        {
+            return None;
+        }
+        let batches = self.group.read_cached(offsets.start, offsets.end, bytes_max).ok()?;
+        Some(StoredBatches { batches, aborted: Vec::new() })
+    }
+
     /// Reads the log once on the calling thread. Returns `None` if a purge has overtaken the read.
     pub(super) fn read_blocking(
         &self,
@@ -266,6 +311,14 @@ pub(super) mod tests {
         let listed = list_aborts(&mut batches, vec![aborted, aborted]);
         assert!(listed.len() <= 1);
         (batches.iter().map(base_offset).collect(), listed == [aborted])
+    }
+
+    #[test]
+    fn a_read_past_open_transactions_gets_abort_markers_but_no_aborted_records() {
+        let aborted = AbortedTransaction { producer_id: 7, first_offset: 2, marker_offset: 3 };
+        let mut batches = [write(2), marker(3, Decision::Abort), write(4)];
+        hide_batches(&mut batches, &[aborted], ReadView::UNDECIDED);
+        assert_eq!(batches.map(|batch| batch.record_count()), [0, 1, 1]);
     }
 
     #[test]

@@ -17,6 +17,7 @@
 //! | constant | decides |
 //! |---|---|
 //! | [`COPIED_SEQUENCE`] | which batches begin a copied transaction |
+//! | [`super::COPIED_ABORT_SEQUENCE`] | which abort markers leave a copy able to continue |
 //! | `CHAINED_TRANSACTIONS_MAX` in [`protocol::api`] | how far copied transactions hold back the last stable offset |
 //! | `PENDING_EXPIRIES_MAX` in [`crate::compaction`] | which compactions are remembered until their tombstones expire |
 //!
@@ -222,7 +223,14 @@ impl Machine for PartitionMachine {
         let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
         let Some(decision) = marker.decision().map_err(invalid)? else { return Ok(()) };
         let producer_id = marker.producer_id();
-        self.state.transactions.apply_marker(position.term, producer_id, offset.get(), decision)?;
+        let (term, sequence) = (position.term, marker.base_sequence());
+        self.state.transactions.apply_marker(
+            term,
+            producer_id,
+            offset.get(),
+            decision,
+            sequence,
+        )?;
         // The marker may have ended a copied transaction, while the same producer has one of its
         // own open here.
         let is_open = self.state.transactions.is_open(producer_id);

@@ -1,7 +1,8 @@
 //! The steps of a read before its batches are presented: plan, reserve, load.
 //!
 //! The steps are separate so that a fetch from many partitions reserves once, and reads the disk on
-//! one visit to a blocking thread.
+//! at most one visit to a blocking thread. Batches in the page cache are read on the requesting
+//! thread, which saves two hand-offs and keeps them in the cache of the core that sends them.
 
 use super::isolation::StoredBatches;
 use super::{Partition, PartitionReadError};
@@ -12,7 +13,12 @@ use protocol::api::Isolation;
 use raft::Offset;
 use std::io;
 use std::ops::Range;
-use storage::ReadPlan;
+use storage::{CACHED_READ_BYTES_MAX, ReadPlan};
+use tokio::task::coop::consume_budget;
+
+/// The bytes of a cached read that cost one unit of the task's cooperative budget. Tokio grants 128
+/// units per poll, so a task yields about once per MiB, however it divides its reads.
+const BYTES_PER_BUDGET_UNIT: usize = 8 << 10;
 
 /// A read whose size is known.
 pub struct PlannedRead {
@@ -20,13 +26,15 @@ pub struct PlannedRead {
     offsets: Range<Offset>,
     isolation: Isolation,
     pub size: ReadPlan,
+    /// The batches, once they have been read from the page cache.
+    cached: Option<StoredBatches>,
 }
 
 /// A read whose memory is reserved.
 pub struct LoadedRead {
     pub(super) offsets: Range<Offset>,
     pub bytes_max: usize,
-    /// The batches, if they had to be read from the disk.
+    /// The batches, if they had to be read from a file.
     pub(super) stored: Option<io::Result<StoredBatches>>,
 }
 
@@ -63,7 +71,13 @@ impl Partition {
             });
             size = planned.await?;
         }
-        Ok(PlannedRead { partition: self.clone(), offsets: from..below, isolation, size })
+        Ok(PlannedRead {
+            partition: self.clone(),
+            offsets: from..below,
+            isolation,
+            size,
+            cached: None,
+        })
     }
 }
 
@@ -71,13 +85,23 @@ impl PlannedRead {
     /// Loads as much of each read, in order, as `reservation` covers. The result is `None` for a
     /// read that is left out, which the first one never is.
     pub async fn load_all(
-        reads: Vec<Self>,
+        mut reads: Vec<Self>,
         reservation: MemoryReservation,
     ) -> io::Result<(Vec<Option<LoadedRead>>, MemoryReservation)> {
         let limits = divide(reservation.bytes(), reads.iter().map(|read| read.size));
-        let on_disk =
-            reads.iter().zip(&limits).find(|(read, limit)| limit.is_some() && read.is_on_disk());
-        let on_disk = on_disk.map(|(read, _)| read.partition.clone());
+        let mut on_disk = None;
+        for (read, limit) in reads.iter_mut().zip(&limits) {
+            if let Some(bytes_max) = *limit
+                && read.is_on_disk()
+            {
+                read.cached = read.read_cached(bytes_max).await;
+                if read.cached.is_none() {
+                    // The thread that this read needs also takes the remaining ones.
+                    on_disk = Some(read.partition.clone());
+                    break;
+                }
+            }
+        }
         let may_block = on_disk.is_some();
         // The thread owns the reservation, because it continues if the request is cancelled.
         let load = move || {
@@ -89,8 +113,25 @@ impl PlannedRead {
         partition.state.read_memory.on_thread(load).await
     }
 
+    /// Reads the batches on this thread, if they are few enough and in the page cache.
+    async fn read_cached(&self, bytes_max: usize) -> Option<StoredBatches> {
+        // Unlike the size, the memory also reflects the cost of many small batches.
+        if self.size.memory() > CACHED_READ_BYTES_MAX {
+            return None;
+        }
+        // The budget is spent first, so that concurrent reads of one task do not all run in one
+        // poll.
+        for _ in 0..=bytes_max / BYTES_PER_BUDGET_UNIT {
+            consume_budget().await;
+        }
+        let _stage = stages::begin(Stage::Read, Some(self.partition.group.id()));
+        self.partition.read_cached(self.offsets.clone(), bytes_max, self.isolation)
+    }
+
     fn load(self, bytes_max: usize, may_block: bool) -> LoadedRead {
-        let stored = if may_block && self.is_on_disk() {
+        let stored = if self.cached.is_some() {
+            self.cached.map(Ok)
+        } else if may_block && self.is_on_disk() {
             self.partition
                 .read_blocking(self.offsets.clone(), bytes_max, self.isolation)
                 .transpose()

@@ -206,6 +206,7 @@ impl PartitionTransactions {
         producer_id: i64,
         marker_offset: u64,
         decision: Decision,
+        sequence: i32,
     ) -> io::Result<()> {
         let applied = self.applied.lock();
         let copied = applied.copied.spans.open();
@@ -235,7 +236,7 @@ impl PartitionTransactions {
         if aborted_from.is_some() {
             applied.aborts_end = marker_offset + 1;
         }
-        if applied.copied.apply_marker(producer_id, marker_offset, decision).is_some() {
+        if applied.copied.apply_marker(producer_id, marker_offset, decision, sequence).is_some() {
             return Ok(());
         }
         if decision == Decision::Commit {
@@ -399,7 +400,7 @@ mod tests {
         write(&transactions, 2, 7);
         write(&transactions, 1, 8);
         assert_eq!([(0, 9), (0, 3), (6, 9)].map(|(a, b)| stable(&transactions, a, b)), [5, 3, 6]);
-        transactions.apply_marker(TERM, 1, 9, Decision::Commit).unwrap();
+        transactions.apply_marker(TERM, 1, 9, Decision::Commit, -1).unwrap();
         assert_eq!(stable(&transactions, 0, 10), 7);
     }
 
@@ -410,9 +411,9 @@ mod tests {
         let transactions = PartitionTransactions::new(state, GroupId::new(4));
         write(&transactions, 1, 0);
         write(&transactions, 2, 1);
-        transactions.apply_marker(TERM, 2, 2, Decision::Abort).unwrap();
+        transactions.apply_marker(TERM, 2, 2, Decision::Abort, -1).unwrap();
         let checkpoint = transactions.checkpoint();
-        transactions.apply_marker(TERM, 1, 3, Decision::Abort).unwrap();
+        transactions.apply_marker(TERM, 1, 3, Decision::Abort, -1).unwrap();
         assert_eq!(first_offsets(&transactions, 0, 1), [0]);
         assert_eq!(first_offsets(&transactions, 0, 4), [0, 1]);
         assert_eq!(first_offsets(&transactions, 3, 4), [0]);
@@ -420,9 +421,9 @@ mod tests {
         // The log lost the second abort, and the transaction commits instead.
         transactions.restore(checkpoint);
         assert_eq!((stable(&transactions, 0, 3), first_offsets(&transactions, 0, 4)), (0, vec![1]));
-        transactions.apply_marker(TERM, 1, 3, Decision::Commit).unwrap();
+        transactions.apply_marker(TERM, 1, 3, Decision::Commit, -1).unwrap();
         write(&transactions, 1, 4);
-        transactions.apply_marker(TERM, 1, 5, Decision::Abort).unwrap();
+        transactions.apply_marker(TERM, 1, 5, Decision::Abort, -1).unwrap();
         let mut cursor = AbortCursor::new(transactions.aborts().unwrap());
         let batches = [(1, 0), (2, 1), (1, 4)];
         assert_eq!(batches.map(|(id, at)| cursor.is_aborted(id, at).unwrap()), [false, true, true]);
@@ -435,7 +436,7 @@ mod tests {
         let transactions = PartitionTransactions::new(state, GroupId::new(4));
         for offset in [0, 2] {
             write(&transactions, 1, offset);
-            transactions.apply_marker(TERM, 1, offset + 1, Decision::Abort).unwrap();
+            transactions.apply_marker(TERM, 1, offset + 1, Decision::Abort, -1).unwrap();
         }
         let mut overtaken = transactions.abort_lookup();
         transactions.aborts().unwrap().prune(2).unwrap();

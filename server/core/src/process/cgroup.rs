@@ -2,14 +2,26 @@
 
 use std::path::{Path, PathBuf};
 
-/// Returns the lowest memory limit of this process's control group and its visible ancestors.
-/// `read` returns the contents of a file.
+/// In version 1, this file has the lowest limit of all ancestors, even those that are not mounted.
+const STATISTICS: &str = "memory.stat";
+
+/// Returns the lowest memory limit of this process's control group and its ancestors, as far as
+/// they are visible. `read` returns the contents of a file.
 pub(super) fn memory_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let groups = read(Path::new("/proc/self/cgroup"))?;
     let mounts = read(Path::new("/proc/self/mountinfo"))?;
     let files = mounts.lines().filter_map(|mount| limit_files(mount, &groups)).flatten();
-    // Without a limit, version 2 has `max`, and version 1 a number above any machine's memory.
-    files.filter_map(|file| read(&file)?.trim().parse().ok()).min()
+    files.filter_map(|file| parse_limit(&file, &read(&file)?)).min()
+}
+
+/// Without a limit, version 2 has `max`, and version 1 a number above any machine's memory.
+fn parse_limit(file: &Path, text: &str) -> Option<u64> {
+    let number = if file.ends_with(STATISTICS) {
+        text.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "))?
+    } else {
+        text
+    };
+    number.trim().parse().ok()
 }
 
 /// Returns the files that limit this process, given a line of `mountinfo` (proc(5)).
@@ -19,7 +31,9 @@ fn limit_files(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
     let (controller, names): (_, &[&str]) = match *file_system.split(' ').collect::<Vec<_>>() {
         // Above `memory.high`, the kernel throttles a process until it nearly stands still.
         ["cgroup2", ..] => ("", &["memory.max", "memory.high"]),
-        ["cgroup", _, options] if has(options, "memory") => ("memory", &["memory.limit_in_bytes"]),
+        ["cgroup", _, options] if has(options, "memory") => {
+            ("memory", &["memory.limit_in_bytes", STATISTICS])
+        }
         _ => return None,
     };
     let mut memberships = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
@@ -42,6 +56,9 @@ mod tests {
         let v1 = "31 23 0:27 / /cg rw - cgroup cgroup rw,memory";
         let subtree = "31 23 0:27 /docker/a /cg ro - cgroup cgroup rw,cpu,memory";
         let hybrid = format!("{}\n{v1}", v2.replace("/cg ", "/unified "));
+        let statistics = "cache 1\nhierarchical_memory_limit 3\nhierarchical_memsw_limit 2\n";
+        let hidden_parent =
+            vec![("/cg/memory.limit_in_bytes", "9"), ("/cg/memory.stat", statistics)];
         for (mounts, groups, files, expected) in [
             (v2, "0::/", vec![("/cg/memory.max", "512\n")], Some(512)),
             (v2, "0::/", vec![("/cg/memory.max", "max\n")], None),
@@ -50,6 +67,7 @@ mod tests {
             (v2, "0::/a", vec![("/cg/b/memory.max", "9")], None),
             (v1, "5:cpu:/b\n4:memory:/a", vec![("/cg/a/memory.limit_in_bytes", "6")], Some(6)),
             (subtree, "4:cpu,memory:/docker/a", vec![("/cg/memory.limit_in_bytes", "5")], Some(5)),
+            (subtree, "4:cpu,memory:/docker/a", hidden_parent, Some(3)),
             (&hybrid, "4:memory:/a\n0::/", vec![("/cg/a/memory.limit_in_bytes", "4")], Some(4)),
             ("", "0::/", vec![], None),
         ] {

@@ -22,7 +22,7 @@ pub fn delivery_time(record: &RecordRef<'_>) -> Result<Option<i64>, InvalidTime>
     };
     let value = value.filter(|value| value.len() <= VALUE_BYTES_MAX);
     let text = value.and_then(|value| std::str::from_utf8(value).ok());
-    timestamp::parse(text.ok_or(InvalidTime::NotText)?.trim()).map(Some)
+    timestamp::parse_exact(text.ok_or(InvalidTime::NotText)?.trim()).map(Some)
 }
 
 /// The delivery times that a topic accepts.

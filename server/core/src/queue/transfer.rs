@@ -32,6 +32,11 @@ impl Progress {
         self.jobs != Jobs::default()
     }
 
+    /// Returns whether it may have finished or cancelled a record at or after `offset`.
+    pub fn may_skip_from(&self, offset: u64) -> bool {
+        self.next > offset || self.has_jobs()
+    }
+
     /// Decodes and validates what [`Self::export`] has returned.
     pub fn import(bytes: &[u8]) -> Result<Self, Error> {
         let invalid = |reason: &dyn std::fmt::Display| {

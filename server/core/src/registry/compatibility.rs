@@ -5,6 +5,7 @@ use super::catalog::{Catalog, Deleted, Version, VersionSelector};
 use super::content::{Content, SchemaType};
 use super::error::RegistryError;
 use super::limits::{COMPARED_BYTES_MAX, METADATA_BYTES_MAX, REASONS_MAX, SUBJECT_BYTES_MAX};
+use super::parsed::Resolved;
 use super::policy::Level;
 use crate::error::Error;
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -46,7 +47,7 @@ impl<'a> Candidate<'a> {
             }
             reference.version = referenced.number;
         }
-        let definition = parse(catalog, &content, &mut 0)?;
+        let definition = catalog.definition(&content)?;
         let is_descriptor = content.schema_type == SchemaType::Protobuf
             && BASE64_STANDARD.decode(&content.text).is_ok();
         definition.text().clone_into(&mut content.text);
@@ -129,7 +130,8 @@ impl<'a> Candidate<'a> {
                     "the versions exceed the limit of {COMPARED_BYTES_MAX} bytes"
                 )));
             }
-            let earlier = parse(self.catalog, &schema.content, &mut parsed_bytes)
+            let earlier = Resolved::new(self.catalog, schema, &mut parsed_bytes)
+                .and_then(|it| it.definition())
                 .map_err(|error| failed(Error::from(error).message))?;
             let mut compare = |reader: &Definition, writer: &Definition, direction: String| {
                 let found =
@@ -161,23 +163,11 @@ impl<'a> Candidate<'a> {
 }
 
 impl Catalog {
-    /// Parses a stored schema.
+    /// Parses a schema with its dependencies.
     pub fn definition(&self, content: &Content) -> Result<Definition, RegistryError> {
-        parse(self, content, &mut 0)
+        Definition::parse(content.schema_type.format(), &content.text, &self.dependencies(content)?)
+            .map_err(RegistryError::invalid_schema)
     }
-}
-
-/// Parses a schema, and adds its size with that of its dependencies to `parsed_bytes`.
-pub(super) fn parse(
-    catalog: &Catalog,
-    content: &Content,
-    parsed_bytes: &mut usize,
-) -> Result<Definition, RegistryError> {
-    let dependencies = catalog.dependencies(content)?;
-    *parsed_bytes +=
-        content.text.len() + dependencies.iter().map(|it| it.text.len()).sum::<usize>();
-    Definition::parse(content.schema_type.format(), &content.text, &dependencies)
-        .map_err(RegistryError::invalid_schema)
 }
 
 fn check_limits(content: &Content) -> Result<(), RegistryError> {

@@ -5,6 +5,7 @@ use schema::Format;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 use uuid::Uuid;
 
 /// A hash that is equal for schemas that differ only in spelling. It is never stored, so a release
@@ -61,7 +62,28 @@ pub struct StoredSchema {
     pub(super) lacks_guid: bool,
     /// Whether another registry has stored it first.
     pub(super) is_foreign: bool,
+    pub(super) memo: ParseMemo,
 }
+
+/// The result of the first successful parse of a stored schema. It is no part of the schema's
+/// value, so any two are equal.
+#[derive(Debug, Default)]
+pub(super) struct ParseMemo(pub(super) OnceLock<Parsed>);
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Parsed {
+    /// The hash of the dependencies. Another registry can replace a version that is referenced.
+    pub(super) dependencies: Identity,
+    pub(super) normalized_fingerprint: Identity,
+}
+
+impl PartialEq for ParseMemo {
+    fn eq(&self, _other: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for ParseMemo {}
 
 impl SchemaType {
     /// Parses the `schemaType` of a request.
@@ -125,6 +147,7 @@ impl StoredSchema {
             computed_guid,
             lacks_guid: guid.is_none(),
             is_foreign: guid.is_none(),
+            memo: ParseMemo::default(),
             content,
         }
     }

@@ -5,11 +5,12 @@
 //! latest.
 
 use super::catalog::{Catalog, Deleted, Version};
-use super::compatibility::{Candidate, Tolerance, parse};
+use super::compatibility::{Candidate, Tolerance};
 use super::content::{Content, SchemaType, StoredSchema};
 use super::error::RegistryError;
 use super::extras::Extra;
 use super::limits::COMPARED_BYTES_MAX;
+use super::parsed::Resolved;
 use schema::Format;
 use std::collections::BTreeSet;
 
@@ -138,8 +139,8 @@ impl<'a> Candidate<'a> {
                 first(&mut |it| {
                     (tolerance >= Tolerance::Normalized || is_reprinted(it))
                         && self
-                            .parse_alike(it, parsed_bytes)
-                            .is_some_and(|it| it.normalized_fingerprint() == normalized)
+                            .resolve_alike(it, parsed_bytes)
+                            .is_some_and(|it| it.normalized_fingerprint() == Some(normalized))
                 })
             })
             .or_else(|| {
@@ -149,22 +150,23 @@ impl<'a> Candidate<'a> {
                 let plain = self.definition.fingerprint_without_custom_options()?;
                 first(&mut |it| {
                     let stored =
-                        it.is_foreign.then(|| self.parse_alike(it, parsed_bytes)).flatten();
-                    stored.and_then(|it| it.fingerprint_without_custom_options()) == Some(plain)
+                        it.is_foreign.then(|| self.resolve_alike(it, parsed_bytes)).flatten();
+                    stored.and_then(|it| it.definition().ok()?.fingerprint_without_custom_options())
+                        == Some(plain)
                 })
             })
     }
 
-    /// Parses a stored schema that has the same references.
-    fn parse_alike(
+    /// Resolves a stored schema that has the same references.
+    fn resolve_alike<'s>(
         &self,
-        stored: &StoredSchema,
+        stored: &'s StoredSchema,
         parsed_bytes: &mut usize,
-    ) -> Option<schema::Definition> {
+    ) -> Option<Resolved<'s>> {
         let [own, other] =
             [&self.content, &stored.content].map(|it| BTreeSet::from_iter(&it.references));
         let is_comparable = own == other && *parsed_bytes <= COMPARED_BYTES_MAX;
-        is_comparable.then(|| parse(self.catalog, &stored.content, parsed_bytes).ok())?
+        is_comparable.then(|| Resolved::new(self.catalog, stored, parsed_bytes).ok())?
     }
 
     /// Java's Avro serializer sends a schema with the types of its references inline.

@@ -5,6 +5,7 @@
 //!   registration   decides the version and the id of a new schema
 //!   compatibility  compares a schema with the versions of a subject
 //!   matching       finds the version that has a schema
+//!   parsed         parses a stored schema, and remembers that it is valid
 //!   review         what a topic of another registry loses here
 //!   catalog        the subjects and schemas, as of one offset of the topic
 //!   record         the records of the topic, in the format of Confluent's registry and Karapace
@@ -36,6 +37,7 @@ mod extras;
 mod guid;
 pub mod limits;
 mod matching;
+mod parsed;
 mod policy;
 mod record;
 mod registration;

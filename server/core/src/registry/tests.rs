@@ -105,6 +105,26 @@ fn each_level_checks_its_directions_and_versions() {
 }
 
 #[test]
+fn a_stored_version_is_compiled_once_and_not_parsed_for_later_lookups() {
+    let version = |number: usize| {
+        let field = json!({"name": format!("f{number}"), "type": "int", "default": 0});
+        request("s", &json!({"type": "record", "name": "R", "fields": [field]}).to_string())
+    };
+    let catalog = &mut Catalog::default();
+    set_level(catalog, Level::BackwardTransitive);
+    parsed::COUNTS.set((0, 0));
+    for number in 0..20 {
+        register(catalog, version(number)).unwrap();
+    }
+    let absent = version(99).content;
+    assert!(catalog.look_up("s", &absent, Deleted::Exclude).unwrap().is_none());
+    let (parses, compilations) = parsed::COUNTS.get();
+    assert_eq!(compilations, 20);
+    assert!(catalog.look_up("s", &absent, Deleted::Exclude).unwrap().is_none());
+    assert_eq!(parsed::COUNTS.get(), (parses, compilations));
+}
+
+#[test]
 fn a_referenced_version_outlives_every_version_that_needs_it() {
     let catalog = &mut Catalog::default();
     assert_eq!(register(catalog, referring("user", "base")), Err(Code::InvalidSchema));

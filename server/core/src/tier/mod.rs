@@ -5,6 +5,7 @@
 //!   state      the replicated list of a partition's objects
 //!   pages      the parts of that list that are kept in the bucket
 //!   manifest   the copy of that list from which a partition is restored
+//!   moments    the ends at which a restore has whole transactions
 //!   replica    what one replica knows of its tier
 //!   format     the contents of an object
 //!   summary    its totals
@@ -17,6 +18,7 @@
 mod downloads;
 mod format;
 mod manifest;
+mod moments;
 mod pages;
 mod policy;
 mod remote;
@@ -30,6 +32,10 @@ pub use format::{CommittedBatches, OBJECT_BYTES_MAX, Upload};
 pub use manifest::{
     DELETED_FILE, MANIFESTS_DIR, MARKER_FILE, Manifest, ManifestListing, ManifestName,
     TopicDefinition, abandoned_file, decode_checked, encode_checked, manifest_directory,
+};
+pub use moments::{
+    MOMENT_BYTES_MAX, MOMENTS_LISTED_MAX, StoredEnds, StoredMoment, expired_moments,
+    moment_directory, moment_path, moment_times,
 };
 pub use pages::Paging;
 pub use policy::{PlannedObject, TierPolicy};

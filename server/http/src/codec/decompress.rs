@@ -177,6 +177,12 @@ pub(crate) fn records(
     if batch.compression() == Compression::None {
         return Ok((batch.decode(bytes_max).map_err(RecordDecodeError::Batch)?, reservation));
     }
+    let kept = budget.decompressions.unfinished.get(batch);
+    if let Some(records) = kept.filter(|records| records.len_bytes() <= bytes_max) {
+        // The cache may evict the records while they are in use.
+        reservation.grow_to(records.len_bytes())?;
+        return Ok((records, reservation));
+    }
     let inline_max = bytes_max.min(INLINE_BYTES_MAX);
     reservation.grow_to(inline_max)?;
     match batch.decode(inline_max) {

@@ -193,7 +193,7 @@ pub(super) async fn promote(
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn parse_session(text: &str) -> Result<Uuid, Error> {
+pub(super) fn parse_session(text: &str) -> Result<Uuid, Error> {
     let invalid = |error| Error::new(ErrorKind::InvalidRequest, format!("session: {error}"));
     text.parse::<Uuid>().map_err(invalid)
 }

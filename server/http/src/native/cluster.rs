@@ -70,8 +70,14 @@ pub(super) async fn finalize(
     get, path = "/v1/brokers", tag = "cluster",
     responses((status = 200, description = "All brokers", body = Brokers))
 )]
-pub(super) async fn brokers(State(state): State<HttpState>) -> Json<Brokers> {
-    Json(Brokers { brokers: state.broker.cluster().view().brokers })
+pub(super) async fn brokers(State(state): State<HttpState>) -> Result<Json<Brokers>, Error> {
+    let cluster = state.broker.cluster();
+    let brokers = cluster.view().brokers;
+    // A node that is still joining knows no broker, which must not look like their removal.
+    if brokers.is_empty() {
+        cluster.check_caught_up()?;
+    }
+    Ok(Json(Brokers { brokers }))
 }
 
 /// Returns the cluster's health.

@@ -2,7 +2,9 @@
 //! runtime.
 
 use super::config::Settings;
-use super::topic::{TimeParams, settings_as_strings};
+use super::guard::{GuardParams, Guarded};
+use super::topic::settings_as_strings;
+use crate::auth::RequestPrincipal;
 use crate::codec::strict_json::SettingText;
 use crate::extract::QueryParams;
 use crate::extract::document::JsonBody;
@@ -10,6 +12,7 @@ use crate::response::as_body_error;
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
+use server_broker::GuardedChange;
 use server_core::error::Error;
 use std::collections::BTreeMap;
 
@@ -25,21 +28,26 @@ pub(super) async fn show(State(state): State<HttpState>) -> Json<Settings> {
 }
 
 /// Changes dynamic settings on all brokers; `null` reverts a setting to each broker's own value.
+///
+/// A dry run returns the unchanged settings.
 #[openapi_macros::operation(
-    patch, path = "/v1/cluster/config", tag = "cluster", params(TimeParams),
+    patch, path = "/v1/cluster/config", tag = "cluster", params(GuardParams),
     request_body = BTreeMap<String, Option<String>>,
     responses((status = 200, description = "All dynamic settings after the change", body = Settings))
 )]
 pub(super) async fn alter(
     State(state): State<HttpState>,
-    QueryParams(query): QueryParams<TimeParams>,
+    principal: RequestPrincipal,
+    QueryParams(query): QueryParams<GuardParams>,
     JsonBody(changes): JsonBody<BTreeMap<String, Option<SettingText>>>,
-) -> Result<Json<Settings>, Error> {
+) -> Result<Json<Guarded<Settings>>, Error> {
+    let changes = settings_as_strings(changes);
     let deadline = state.deadline(query.timeout_ms)?;
     let cluster = state.broker.cluster();
-    cluster
-        .alter_live_settings(settings_as_strings(changes), deadline)
-        .await
-        .map_err(as_body_error)?;
-    Ok(show(State(state)).await)
+    let change = GuardedChange::ClusterSettings(changes.clone());
+    let report = query.check(&state, &principal, &[change]).await?;
+    if !query.is_dry_run() {
+        cluster.alter_live_settings(changes, deadline).await.map_err(as_body_error)?;
+    }
+    Ok(report.with(Settings::of(cluster.live_settings())))
 }

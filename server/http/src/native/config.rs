@@ -1,6 +1,8 @@
 //! `GET` and `PATCH /v1/topics/{topic}/config`.
 
-use super::topic::{TimeParams, settings_as_strings};
+use super::guard::{GuardParams, Guarded};
+use super::topic::settings_as_strings;
+use crate::auth::RequestPrincipal;
 use crate::codec::strict_json::SettingText;
 use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
@@ -9,8 +11,9 @@ use crate::response::as_body_error;
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
-use protocol::api::{JobsAtRisk, SettingView};
+use protocol::api::SettingView;
 use serde::Serialize;
+use server_broker::GuardedChange;
 use server_core::error::Error;
 use std::collections::BTreeMap;
 
@@ -19,16 +22,11 @@ use std::collections::BTreeMap;
 pub(super) struct Settings {
     /// All settings, including those at their default value.
     config: Vec<SettingView>,
-    /// After a change of a topic's retention, the scheduled jobs that it will remove before their
-    /// time. Absent if there are none.
-    #[serde(skip_serializing_if = "JobsAtRisk::is_none")]
-    #[schema(required = false)]
-    scheduled_lost: JobsAtRisk,
 }
 
 impl Settings {
     pub(super) fn of(config: Vec<SettingView>) -> Self {
-        Self { config, scheduled_lost: JobsAtRisk::default() }
+        Self { config }
     }
 }
 
@@ -46,23 +44,29 @@ pub(super) async fn show(
 }
 
 /// Changes a topic's settings; `null` resets one to its default.
+///
+/// A dry run returns the unchanged settings.
 #[openapi_macros::operation(
     patch, path = "/v1/topics/{topic}/config", tag = "topics",
-    params(TopicPath, TimeParams),
+    params(TopicPath, GuardParams),
     request_body = BTreeMap<String, Option<String>>,
     responses((status = 200, description = "All settings after the change", body = Settings))
 )]
 pub(super) async fn alter(
     State(state): State<HttpState>,
+    principal: RequestPrincipal,
     TopicPath(topic): TopicPath,
-    QueryParams(query): QueryParams<TimeParams>,
+    QueryParams(query): QueryParams<GuardParams>,
     JsonBody(changes): JsonBody<BTreeMap<String, Option<SettingText>>>,
-) -> Result<Json<Settings>, Error> {
+) -> Result<Json<Guarded<Settings>>, Error> {
     let changes = settings_as_strings(changes);
-    // The change itself reports an invalid request.
-    let at_risk = state.broker.queues().at_risk_from_settings(&topic, &changes).await;
     let deadline = state.deadline(query.timeout_ms)?;
-    state.broker.cluster().alter_topic(&topic, changes, deadline).await.map_err(as_body_error)?;
-    let config = state.broker.cluster().settings(&topic)?;
-    Ok(Json(Settings { config, scheduled_lost: at_risk.unwrap_or(JobsAtRisk::unknown()) }))
+    let cluster = state.broker.cluster();
+    cluster.check_topic_changes(&topic, &changes).map_err(as_body_error)?;
+    let change = GuardedChange::Settings(topic.clone(), changes.clone());
+    let report = query.check(&state, &principal, &[change]).await?;
+    if !query.is_dry_run() {
+        cluster.alter_topic(&topic, changes, deadline).await.map_err(as_body_error)?;
+    }
+    Ok(report.with(Settings::of(cluster.settings(&topic)?)))
 }

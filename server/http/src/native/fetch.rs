@@ -90,7 +90,8 @@ pub(super) struct FetchParams {
     #[param(inline)]
     pub(super) isolation: Option<Isolation>,
     /// Also returns the commit markers, by which a copy knows where each transaction ends. Only for
-    /// committed batches, without `wait_ms`.
+    /// batches, without `wait_ms`. An uncommitted read then has open transactions and abort
+    /// markers, but no aborted records.
     pub(super) markers: Option<bool>,
     /// With NDJSON, keep the response open and stream records as they arrive. `text/event-stream`
     /// always streams.
@@ -158,13 +159,10 @@ impl FetchParams {
     /// Returns whether markers are requested. Fails if they cannot be part of the response.
     fn check_markers(&self, media: MediaType) -> Result<bool, Error> {
         let has_markers = self.markers.unwrap_or(false);
-        let is_possible = media == MediaType::Batches
-            && self.isolation != Some(Isolation::Uncommitted)
-            && self.wait_ms.unwrap_or(0) == 0;
+        let is_possible = media == MediaType::Batches && self.wait_ms.unwrap_or(0) == 0;
         if has_markers && !is_possible {
             let batches = MediaType::Batches;
-            let message =
-                format!("markers=true needs {batches}, committed isolation and no wait_ms");
+            let message = format!("markers=true needs {batches} and no wait_ms");
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
         Ok(has_markers)
@@ -263,7 +261,7 @@ pub(super) async fn fetch(
     }
     let topic_metadata = state.broker.cluster().lookup(&topic)?;
     let PartitionRead { fetched, last_stable_offset, .. } = if has_markers {
-        Box::pin(replicas.read_with_markers(fetch)).await?
+        Box::pin(replicas.read_with_markers(fetch, isolation)).await?
     } else {
         fetch_until_shutdown(&state, source, fetch, isolation).await?
     };

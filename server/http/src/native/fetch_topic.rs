@@ -174,14 +174,18 @@ pub(super) async fn fetch(
         };
         return options.start(state).await;
     }
-    let available = TopicFetch::start(state.broker.replicas(), source, &fetches, isolation).await?;
+    let bounds = per_partition.page_bounds(&state);
+    // With a limit for each partition, the batch headers do not tell when the page is full.
+    let records_max =
+        if records_max_each < bounds.records_max { u64::MAX } else { bounds.records_max };
+    let replicas = state.broker.replicas();
+    let available = TopicFetch::start(replicas, source, &fetches, isolation, records_max).await?;
     let reads = tokio::select! {
         biased;
         reads = available.finish() => reads?,
         () = state.stopping.cancelled() => return Err(HttpState::shutting_down_error()),
     };
     incarnation.confirm(&state, &topic)?;
-    let bounds = per_partition.page_bounds(&state);
     let pages = reads.iter().flat_map(|read| &read.result).map(|read| (&topic, &read.fetched));
     let decoding = page_decoder.decode(pages, bounds, records_max_each, &budget);
     let decoded = decoding.await?;

@@ -21,11 +21,11 @@ use crate::streaming::shared_chunks::{Chunk, ChunkKey};
 use axum::response::Response;
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::stream::{self, FuturesUnordered, StreamExt};
+use futures::stream::{self, StreamExt};
 use protocol::api::Isolation;
 use protocol::{PartitionId, TopicName};
 use serde_json::json;
-use server_broker::{Fetch, FetchFrom, Freshness, OffsetReset, ReadSource};
+use server_broker::{Fetch, FetchFrom, Freshness, Holes, OffsetReset, ReadSource, Wait};
 use server_core::client_limits::{Budget, ConcurrencyPermit, ResponseBuffer};
 use server_core::error::{Error, ErrorKind};
 use server_core::partition::PartitionRead;
@@ -360,7 +360,10 @@ impl FollowStream {
     async fn refresh_ends(&mut self) {
         let replicas = self.state.broker.replicas();
         let isolation = self.isolation;
-        let queries = self.partitions.iter_mut().map(|followed| async {
+        let fetches: Vec<Fetch> = self.partitions.iter().map(|it| it.fetch.clone()).collect();
+        let quiet = replicas.quiet_reads(ReadSource::Leader, &fetches, isolation).await;
+        let others = self.partitions.iter_mut().zip(quiet).filter(|(_, quiet)| quiet.is_none());
+        let queries = others.map(|(followed, _)| async {
             let Fetch { topic, partition, .. } = &followed.fetch;
             // A partition that fails here is queried again when the stream waits on all partitions.
             if let Ok(ends) = replicas.stable_ends(topic, *partition, Freshness::Leader).await {
@@ -386,21 +389,16 @@ impl FollowStream {
     /// Waits for the first partition that has new records. Returns an empty page when a heartbeat
     /// is due.
     async fn wait_for_records(&self) -> Result<(usize, PartitionRead), Error> {
-        let mut reads: FuturesUnordered<_> = self
-            .partitions
-            .iter()
-            .enumerate()
-            .map(|(index, followed)| async move {
-                let fetch = followed.long_poll_fetch(self.state.limits.heartbeat);
-                let replicas = self.state.broker.replicas();
-                Ok((index, replicas.read_from(self.source, fetch, self.isolation).await?))
-            })
-            .collect();
+        let wait = self.state.limits.heartbeat;
+        let fetches = self.partitions.iter().map(|it| it.long_poll_fetch(wait)).collect();
+        let view = (self.source, self.isolation);
+        let mut reads =
+            Wait::start(self.state.broker.replicas(), view, fetches, wait, Holes::Return);
         // All fetches have the same timeout, so the first empty result means that a heartbeat is
         // due.
-        let first = reads.next().await;
-        first
-            .unwrap_or_else(|| Err(Error::new(ErrorKind::Internal, "the stream has no partitions")))
+        let no_partitions = || Error::new(ErrorKind::Internal, "the stream has no partitions");
+        let (index, read) = reads.next().await.ok_or_else(no_partitions)?;
+        Ok((index, read?))
     }
 
     /// Returns the next chunk for a stream at the end of a single partition, shared with other

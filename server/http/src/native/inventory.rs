@@ -59,6 +59,7 @@ pub(super) async fn inventory(
             topic.config = None;
         }
     }
+    inventory.unchosen_factors.retain(|name| principal.sees(ResourceKind::Topic, name));
     inventory.hidden_topics = principal.hidden_count(hidden);
     let image = state.broker.cluster().metadata();
     let hidden = image.queues().filter(|it| !principal.sees(ResourceKind::Group, &it.name)).count();

@@ -20,8 +20,10 @@ mod fetch_topic;
 mod follow;
 mod framing;
 mod groups;
+mod guard;
 mod held_back;
 mod inventory;
+mod moments;
 mod moves;
 mod produce;
 mod producers;
@@ -95,6 +97,9 @@ pub(super) fn routes() -> Routes {
         .merge(routes!(claims::heartbeat, claims::release))
         .merge(routes!(claims::mirrors))
         .merge(routes!(claims::promote))
+        .merge(routes!(moments::take))
+        .merge(routes!(moments::report))
+        .merge(routes!(moments::rounds))
         .merge(routes!(all_offsets::export, all_offsets::import))
         .merge(routes!(credentials::export))
         .merge(routes!(credentials::import))

@@ -164,7 +164,7 @@ pub(super) async fn search(
     }
     let permit = budget.try_acquire_stream()?;
     let partitions = state.broker.cluster().topic(&topic)?.partitions;
-    let since = filter.since.map(|since| format!("@{since}"));
+    let since = filter.since.map(|since| format!("@{}", protocol::timestamp::to_text(since)));
     let starts = start_positions(offsets.as_deref(), since.as_deref(), &topic, partitions)?;
     let search =
         TopicSearch::open(state.broker.replicas(), &topic, starts, filter, isolation, found_max)

@@ -1,5 +1,8 @@
 //! `PUT`, `GET`, `PATCH` and `DELETE /v1/topics/{topic}`.
 
+#[cfg(test)]
+use super::guard::Preview;
+use super::guard::{GuardParams, Guarded};
 use crate::auth::RequestPrincipal;
 use crate::codec::strict_json::SettingText;
 use crate::derives::{IntoParams, ToSchema};
@@ -10,9 +13,10 @@ use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use axum::response::Response;
 use protocol::api::{TopicSummary, TopicView};
 use serde::{Deserialize, Serialize};
-use server_broker::{Created, MoveRequest, NewTopic};
+use server_broker::{Created, GuardedChange, MoveRequest, NewTopic};
 use server_core::error::Error;
 use server_core::security::Operation;
 use std::collections::BTreeMap;
@@ -25,7 +29,7 @@ pub(super) struct TopicToMake {
     #[schema(minimum = 1, maximum = 4000, example = 6)]
     partitions: Option<u32>,
     /// The number of replicas per partition: 1, 3 or 5, with at most one per broker. Defaults to 3,
-    /// or to 1 if the cluster has fewer than three brokers.
+    /// or to 1 until the cluster has three brokers.
     #[schema(minimum = 1, maximum = 5, example = 1)]
     replication_factor: Option<u32>,
     /// Settings that override the defaults. A value may be a string, a number or a boolean.
@@ -111,11 +115,10 @@ pub(super) async fn create(
 
 /// Changes a topic's settings, partition count or replication factor.
 ///
-/// Settings that may remove scheduled jobs are refused with 409. `PATCH /v1/topics/{topic}/config`
-/// applies them, and reports the loss.
+/// A dry run returns the unchanged topic.
 #[openapi_macros::operation(
     patch, path = "/v1/topics/{topic}", tag = "topics",
-    params(TopicPath, TimeParams),
+    params(TopicPath, GuardParams),
     request_body = TopicChange,
     responses((status = 200, description = "The topic was changed", body = TopicSummary))
 )]
@@ -123,34 +126,42 @@ pub(super) async fn alter(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     TopicPath(name): TopicPath,
-    QueryParams(query): QueryParams<TimeParams>,
+    QueryParams(query): QueryParams<GuardParams>,
     JsonBody(change): JsonBody<TopicChange>,
-) -> Result<Json<TopicSummary>, Error> {
+) -> Result<Json<Guarded<TopicSummary>>, Error> {
     let deadline = state.deadline(query.timeout_ms)?;
-    if !change.config.is_empty() {
+    let cluster = state.broker.cluster();
+    let settings = settings_as_strings(change.config);
+    let mut changes = Vec::new();
+    if !settings.is_empty() {
         principal.check_topics(Operation::AlterConfigs, [&name])?;
-        let changes = settings_as_strings(change.config);
-        let guard = state.broker.queues().check_settings_keep_jobs(&name, &changes).await;
-        guard.map_err(as_body_error)?;
-        state
-            .broker
-            .cluster()
-            .alter_topic(&name, changes, deadline)
-            .await
-            .map_err(as_body_error)?;
+        cluster.check_topic_changes(&name, &settings).map_err(as_body_error)?;
+        changes.push(GuardedChange::Settings(name.clone(), settings.clone()));
+    }
+    if let Some(count) = change.partitions {
+        cluster.check_growth(&name, count)?;
+        changes.push(GuardedChange::AddPartitions(name.clone()));
+    }
+    let report = query.check(&state, &principal, &changes).await?;
+    if query.is_dry_run() {
+        return Ok(report.with(cluster.topic(&name)?));
+    }
+    if !settings.is_empty() {
+        cluster.alter_topic(&name, settings, deadline).await.map_err(as_body_error)?;
     }
     if let Some(factor) = change.replication_factor {
         let request = MoveRequest::ReplicationFactor { topic: name.clone(), factor };
         state.broker.cluster().move_replicas(request, deadline).await.map_err(as_body_error)?;
     }
-    match change.partitions {
-        Some(count) => state
-            .broker
-            .add_partitions(principal.requester(), (&name, count), None, deadline)
-            .await
-            .map(Json),
-        None => state.broker.cluster().topic(&name).map(Json),
-    }
+    Ok(report.with(match change.partitions {
+        Some(count) => {
+            state
+                .broker
+                .add_partitions(principal.requester(), (&name, count), None, deadline)
+                .await?
+        }
+        None => cluster.topic(&name)?,
+    }))
 }
 
 /// Converts the values of setting changes to strings.
@@ -164,16 +175,16 @@ pub(super) fn settings_as_strings(
 /// Deletes a topic and all its records.
 #[openapi_macros::operation(
     delete, path = "/v1/topics/{topic}", tag = "topics",
-    params(TopicPath, TimeParams),
-    responses((status = 204, description = "The topic was deleted"))
+    params(TopicPath, GuardParams),
+    responses((status = 200, description = "The result of a dry run", body = Preview), (status = 204, description = "The topic was deleted"))
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     TopicPath(name): TopicPath,
-    QueryParams(query): QueryParams<TimeParams>,
-) -> Result<StatusCode, Error> {
+    QueryParams(query): QueryParams<GuardParams>,
+) -> Result<Response, Error> {
     let deadline = state.deadline(query.timeout_ms)?;
-    state.broker.access().delete_topic(principal.requester(), &name, deadline).await?;
-    Ok(StatusCode::NO_CONTENT)
+    let deletion = state.broker.access().delete_topic(principal.requester(), &name, deadline);
+    query.delete(&state, &principal, GuardedChange::DeleteTopic(name.clone()), deletion).await
 }

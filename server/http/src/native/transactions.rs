@@ -100,21 +100,32 @@ pub(super) async fn describe(
     Ok(Json(visible_view(&principal, view)))
 }
 
+/// The query parameters of an abort.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct AbortParams {
+    /// The `started_at_ms` of the transaction to abort. The request fails with 409 if its producer
+    /// has begun another one since.
+    started_at_ms: Option<i64>,
+}
+
 /// Aborts the open transaction of a transactional id.
 ///
 /// Its producer can no longer commit it. Fails with 409 if no transaction is open.
 #[openapi_macros::operation(
     post, path = "/v1/transactions/{id}/abort", tag = "transactions",
-    params(("id" = String, Path, description = "The transactional id")),
+    params(("id" = String, Path, description = "The transactional id"), AbortParams),
     responses((status = 200, description = "The transaction is aborted", body = TransactionView))
 )]
 pub(super) async fn abort(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     params: NamedPathParams,
+    QueryParams(query): QueryParams<AbortParams>,
 ) -> Result<Json<TransactionView>, Error> {
     let id = TransactionalId::new(params.get("id")?)?;
-    let view = state.broker.transactions().abort(&id).await?;
+    let view = state.broker.transactions().abort(&id, query.started_at_ms).await?;
     Ok(Json(visible_view(&principal, view)))
 }
 

@@ -1,6 +1,7 @@
 //! `POST /v1/topics/{topic}/partitions/{partition}/trim`.
 
-use super::topic::TimeParams;
+use super::guard::{GuardParams, Guarded};
+use crate::auth::RequestPrincipal;
 use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::extract::{PartitionPath, QueryParams, TopicPath};
@@ -9,10 +10,9 @@ use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
 use protocol::TopicPartition;
-use protocol::api::JobsAtRisk;
 use serde::{Deserialize, Serialize};
-use server_broker::LogEnds;
-use server_core::error::Error;
+use server_broker::{Freshness, GuardedChange, LogEnds};
+use server_core::error::{Error, ErrorKind};
 use uuid::Uuid;
 
 /// A request to trim a partition.
@@ -35,46 +35,54 @@ pub(super) struct Ends {
     log_start_offset: u64,
     /// The offset after the last committed record.
     high_watermark: u64,
-    /// After a trim, the scheduled jobs that it has removed. Absent if there are none.
-    #[serde(skip_serializing_if = "JobsAtRisk::is_none")]
-    #[schema(required = false)]
-    scheduled_lost: JobsAtRisk,
 }
 
 impl Ends {
     /// Converts the offsets that the partition's leader reported.
     pub(super) fn from_log_ends(ends: LogEnds) -> Self {
-        Self {
-            log_start_offset: ends.log_start,
-            high_watermark: ends.high_watermark,
-            scheduled_lost: JobsAtRisk::default(),
-        }
+        Self { log_start_offset: ends.log_start, high_watermark: ends.high_watermark }
     }
 }
 
 /// Advances a partition's log start offset, which makes earlier records unreadable.
+///
+/// A dry run returns the unchanged offsets.
 #[openapi_macros::operation(
     post, path = "/v1/topics/{topic}/partitions/{partition}/trim", tag = "records",
     params(
         TopicPath,
         ("partition" = u32, Path, description = "The partition"),
-        TimeParams
+        GuardParams
     ),
     request_body = Trim,
     responses((status = 200, description = "The partition's start and end offsets after the trim", body = Ends))
 )]
 pub(super) async fn trim(
     State(state): State<HttpState>,
+    principal: RequestPrincipal,
     PartitionPath(topic, partition): PartitionPath,
-    QueryParams(query): QueryParams<TimeParams>,
+    QueryParams(query): QueryParams<GuardParams>,
     JsonBody(Trim { offset, topic_id }): JsonBody<Trim>,
-) -> Result<Json<Ends>, Error> {
-    let below = [(TopicPartition::new(topic.clone(), partition), offset)].into();
-    // The trim itself reports an invalid request.
-    let at_risk = state.broker.queues().at_risk_below(below, None).await;
+) -> Result<Json<Guarded<Ends>>, Error> {
     let deadline = state.deadline(query.timeout_ms)?;
+    let replicas = state.broker.replicas();
     Incarnation::check(&state, &topic, topic_id)?;
-    let tail = state.broker.replicas().trim(&topic, partition, offset, deadline).await?;
-    let scheduled_lost = at_risk.unwrap_or(JobsAtRisk::unknown());
-    Ok(Json(Ends { scheduled_lost, ..Ends::from_log_ends(tail) }))
+    let change =
+        GuardedChange::Trim([(TopicPartition::new(topic.clone(), partition), offset)].into());
+    let report = query.check(&state, &principal, &[change]).await?;
+    Incarnation::check(&state, &topic, topic_id)?;
+    if !query.is_dry_run() {
+        let ends = replicas.trim(&topic, partition, offset, deadline).await?;
+        return Ok(report.with(Ends::from_log_ends(ends)));
+    }
+    let ends = replicas.stable_ends(&topic, partition, Freshness::Linearizable).await?.ends;
+    if offset > ends.high_watermark {
+        let message = format!(
+            "offset {offset} is beyond the end of {topic}-{partition}, which is {}",
+            ends.high_watermark
+        );
+        let error = Error::new(ErrorKind::OffsetOutOfRange, message);
+        return Err(error.with_range(ends.log_start, ends.high_watermark));
+    }
+    Ok(report.with(Ends::from_log_ends(ends)))
 }

@@ -39,6 +39,8 @@ pub(super) struct UserWanted {
     /// Leaves the user without a password, for clients that authenticate by a certificate or a
     /// token.
     no_password: bool,
+    /// Makes the request fail with 409 if the user exists.
+    create_only: bool,
 }
 
 /// A request to create a token.
@@ -196,7 +198,11 @@ pub(super) async fn set(
     request.roles.iter().try_for_each(check_roles)?;
     let deadline = state.deadline(query.timeout_ms)?;
     let change = UserChange { password, is_admin: request.admin, roles: request.roles };
-    access.set_user(name, change, deadline).await?;
+    if request.create_only {
+        access.create_user(name, change, deadline).await?;
+    } else {
+        access.set_user(name, change, deadline).await?;
+    }
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -252,7 +252,7 @@ fn storage(
 
 /// Encodes the disk space metrics and the number of damaged logs.
 fn disk(out: &mut DescriptorEncoder<'_>, metrics: &Metrics) -> Result<(), fmt::Error> {
-    let DiskSpace { total, free, reserve, least: full_below, state } = metrics.disk;
+    let DiskSpace { total, free, reserve, least: full_below, state, .. } = metrics.disk;
     let state = match state {
         DiskState::Ample => 0,
         DiskState::Low => 1,

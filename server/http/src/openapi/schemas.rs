@@ -16,12 +16,22 @@ pub(super) fn correct(components: &mut Components) {
     components.schemas.values_mut().for_each(remove_defaults);
 }
 
-/// Returns the fields that the Rust type of a schema does not describe. A handler adds the first
-/// two around the client's type, and generated clients depend on the name of its schema.
-fn underived_fields() -> [(&'static str, &'static str, RefOr<Schema>); 3] {
-    let scheduled_lost = RefBuilder::new().ref_location_from_schema_name("JobsAtRisk").description(
-        Some("The scheduled jobs that a change of the queue has lost. Absent if there are none."),
+/// Returns the fields that the Rust type of a schema does not describe. A handler adds all but the
+/// last around the client's type, and generated clients depend on the name of its schema.
+fn underived_fields() -> Vec<(&'static str, &'static str, RefOr<Schema>)> {
+    let reference = |name: &str, description: &str| {
+        let builder = RefBuilder::new().ref_location_from_schema_name(name);
+        RefOr::Ref(builder.description(Some(description)).build())
+    };
+    let impact =
+        reference("Impact", "In a dry run, what the change would destroy. Absent otherwise.");
+    let scheduled_lost = reference(
+        "JobsAtRisk",
+        "After a change, the scheduled jobs that it takes away. Absent if there are none.",
     );
+    let reports = ["QueueView", "Settings", "Ends", "TopicSummary"].into_iter().flat_map(|name| {
+        [(name, "impact", impact.clone()), (name, "scheduled_lost", scheduled_lost.clone())]
+    });
     let stored = ArrayBuilder::new()
         .items(Ref::from_schema_name(StoredPartition::name()))
         .description(Some(
@@ -33,11 +43,12 @@ fn underived_fields() -> [(&'static str, &'static str, RefOr<Schema>); 3] {
         .item(ObjectBuilder::new().schema_type(Type::String).enum_values(Some(["SET", "DELETE"])))
         .item(Ref::from_schema_name("Operation"))
         .description(Some("`SET` (default) or `DELETE`. Any other operation is rejected."));
-    [
-        ("QueueView", "scheduled_lost", RefOr::Ref(scheduled_lost.build())),
+    let others = [
+        ("ResetDone", "impact", impact.clone()),
         ("RecoveryView", "stored", Schema::Array(stored.build()).into()),
         ("AlterOperation", "operation", Schema::OneOf(operation.build()).into()),
-    ]
+    ];
+    reports.chain(others).collect()
 }
 
 /// Returns the part of a struct's schema with the fields that are not flattened into it.

@@ -217,6 +217,12 @@ impl Job {
             if batch.next_offset() <= page.end {
                 continue;
             }
+            if batch.record_count() > 0 && page.records >= self.page_records_max {
+                return Ok(());
+            }
+            if batch.record_count() > 0 && self.records >= self.bounds.records_max.max(1) {
+                return Err(Stop::Full);
+            }
             let bytes_max = self.bounds.decompressed_bytes_max;
             let budget = self.reservation.budget();
             let (records, _reservation) = match decompress::records(batch, bytes_max, budget) {

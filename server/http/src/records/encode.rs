@@ -211,7 +211,7 @@ impl<'a> Encoder<'a> {
         }
         let id = version.schema.id;
         let catalog = self.catalog()?;
-        let compiled = self.state.broker.schemas().compile(&catalog, &version.schema);
+        let compiled = self.state.broker.schemas().encoder(&catalog, &version.schema);
         let encoded = compiled.and_then(|schema| encode(&schema, id)).map_err(|error| {
             Error::new(
                 ErrorKind::NotConvertible,

@@ -83,7 +83,13 @@ pub(super) fn fill_page_before(
         buf.reservation().budget().share().max(memory_of(&fetched.batches)).max(SHARE_BYTES_MIN);
     let page_bytes_max = bounds.page_bytes_max.min(share.saturating_mul(JSON_GROWTH_FACTOR));
     let from = i64::try_from(fetched.from).unwrap_or(i64::MAX);
+    let is_full = |end: &PageEnd, len: usize| {
+        end.records >= bounds.records_max || (end.records > 0 && len - start >= page_bytes_max)
+    };
     for batch in &fetched.batches {
+        if batch.record_count() > 0 && is_full(&end, buf.len()) {
+            return Ok(end);
+        }
         let unreadable = |error: protocol::batch::BatchError| {
             let message = format!("the batch at offset {}: {error}", batch.base_offset());
             Error::new(ErrorKind::PartitionBroken, message)
@@ -97,8 +103,10 @@ pub(super) fn fill_page_before(
                 Err(RecordDecodeError::Batch(error)) => return Err(unreadable(error)),
             };
         for record in records.iter_from(from) {
-            let is_full = end.records > 0 && buf.len() - start >= page_bytes_max;
-            if is_full || end.records >= bounds.records_max {
+            if is_full(&end, buf.len()) {
+                if batch.compression() != Compression::None {
+                    budget.decompressions.unfinished.keep(batch, &records);
+                }
                 return Ok(end);
             }
             let record = record.map_err(unreadable)?;
@@ -263,6 +271,30 @@ mod tests {
         let error = fill_page(&mut buffer(1 << 20), &fetched, bounds, |_, _, _| {}).unwrap_err();
         assert_eq!(error.kind, ErrorKind::PartitionBroken);
         assert!(error.message.contains("offset 9"), "{error}");
+    }
+
+    #[test]
+    fn a_page_decompresses_only_the_batches_that_it_returns_and_each_only_once() {
+        let tail =
+            LogEnds { log_start: 0, high_watermark: 4, leader: raft::NodeId(1), leader_epoch: 1 };
+        let long = "x".repeat(100);
+        let batches = vec![batch(0, &["a", "b", "c"]), batch(3, &[&long])];
+        let mut limiter = DecompressionLimiter::new(1, Duration::ZERO);
+        limiter.unfinished = server_core::client_limits::UnfinishedBatches::new(1 << 20);
+        let budget = Budget::new(vec![MemoryPool::new(1 << 20, "bytes")], Arc::new(limiter));
+        // The second batch is over the limit, so decompressing it would fail the page.
+        let bounds = PageBounds { records_max: 1, page_bytes_max: 99, decompressed_bytes_max: 50 };
+        let mut addresses = Vec::new();
+        for from in 0..3 {
+            let fetched = Fetched { from, batches: batches.clone(), tail };
+            let mut buf = ResponseBuffer::new(&budget);
+            let end = fill_page(&mut buf, &fetched, bounds, |_, record, _| {
+                addresses.push(record.value.unwrap().as_ptr());
+            });
+            assert_eq!(end.unwrap(), PageEnd { next: from + 1, records: 1 });
+        }
+        let kept = budget.decompressions.unfinished.get(&batches[0]).unwrap();
+        assert!(kept.iter().map(|it| it.unwrap().value.unwrap().as_ptr()).eq(addresses));
     }
 
     #[test]

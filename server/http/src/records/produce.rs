@@ -153,7 +153,7 @@ fn parse_raw_record(
     let timestamp = match headers.get(RECORD_TIMESTAMP) {
         None => None,
         Some(text) => Some(
-            timestamp::parse(text.to_str().unwrap_or_default())
+            timestamp::parse_exact(text.to_str().unwrap_or_default())
                 .map_err(|reason| invalid(format!("Record-Timestamp {text:?}: {reason}")))?,
         ),
     };

@@ -1,6 +1,7 @@
 //! `/v3/clusters/{cluster}/topics/{topic}/configs`, `…/configs/{name}` and `…/configs:alter`.
 
 use super::link::Links;
+use crate::auth::RequestPrincipal;
 use crate::codec::strict_json::SettingText;
 use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
@@ -14,6 +15,7 @@ use protocol::TopicName;
 use protocol::api::SettingView;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use server_broker::GuardedChange;
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::settings::IgnoredSetting;
 use std::collections::BTreeMap;
@@ -136,11 +138,12 @@ pub(super) async fn show(
 )]
 pub(super) async fn set(
     State(state): State<HttpState>,
+    principal: RequestPrincipal,
     _links: Links,
     path: NamedPathParams,
     JsonBody(change): JsonBody<UpdateConfigRequest>,
 ) -> Result<StatusCode, Error> {
-    alter_setting(&state, &path, change.value.map(|SettingText(value)| value)).await
+    alter_setting(&state, &principal, &path, change.value.map(|SettingText(value)| value)).await
 }
 
 /// Resets a setting to its default.
@@ -155,14 +158,16 @@ pub(super) async fn set(
 )]
 pub(super) async fn reset(
     State(state): State<HttpState>,
+    principal: RequestPrincipal,
     _links: Links,
     path: NamedPathParams,
 ) -> Result<StatusCode, Error> {
-    alter_setting(&state, &path, None).await
+    alter_setting(&state, &principal, &path, None).await
 }
 
 async fn alter_setting(
     state: &HttpState,
+    principal: &RequestPrincipal,
     path: &NamedPathParams,
     value: Option<String>,
 ) -> Result<StatusCode, Error> {
@@ -172,15 +177,17 @@ async fn alter_setting(
         find_setting(state, &topic, name)?;
     }
     let changes = BTreeMap::from([(name.to_owned(), value)]);
-    apply(state, &topic, changes).await
+    apply(state, principal, &topic, changes).await
 }
 
 async fn apply(
     state: &HttpState,
+    principal: &RequestPrincipal,
     topic: &TopicName,
     changes: BTreeMap<String, Option<String>>,
 ) -> Result<StatusCode, Error> {
-    state.broker.queues().check_settings_keep_jobs(topic, &changes).await?;
+    let change = GuardedChange::Settings(topic.clone(), changes.clone());
+    state.broker.guard().admit_as_in_kafka(change, principal.permissions()).await?;
     state.broker.cluster().alter_topic(topic, changes, state.deadline(None)?).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -197,6 +204,7 @@ async fn apply(
 )]
 pub(super) async fn alter(
     State(state): State<HttpState>,
+    principal: RequestPrincipal,
     _links: Links,
     TopicPath(topic): TopicPath,
     JsonBody(batch): JsonBody<AlterConfigBatchRequest>,
@@ -220,5 +228,5 @@ pub(super) async fn alter(
             return Err(Error::new(ErrorKind::InvalidSettings, message));
         }
     }
-    apply(&state, &topic, changes).await.map_err(as_body_error)
+    apply(&state, &principal, &topic, changes).await.map_err(as_body_error)
 }

@@ -1,6 +1,7 @@
 //! Incremental splitting of a stream of concatenated JSON objects. Each byte is scanned only once.
 
 use bytes::{Buf, Bytes, BytesMut};
+use memchr::memchr2;
 use server_core::error::{Error, ErrorKind};
 
 /// A buffer of received bytes that have not yet been split off as a document.
@@ -50,8 +51,7 @@ impl DocumentSplitter {
             }
             self.bom_checked = true;
         }
-        while let Some(byte) = self.bytes.get(self.scanned).copied() {
-            self.scanned += 1;
+        while let Some(byte) = self.next_byte() {
             match byte {
                 b'\\' if self.state == LexerState::InString => self.state = LexerState::Escaped,
                 b'"' if self.state == LexerState::InString => self.state = LexerState::Outside,
@@ -77,6 +77,18 @@ impl DocumentSplitter {
             }
         }
         Ok(None)
+    }
+
+    /// Returns the next byte that can change the state.
+    fn next_byte(&mut self) -> Option<u8> {
+        let rest = self.bytes.get(self.scanned..)?;
+        let skipped = match self.state {
+            LexerState::InString => memchr2(b'"', b'\\', rest).unwrap_or(rest.len()),
+            LexerState::Outside | LexerState::Escaped => 0,
+        };
+        let byte = rest.get(skipped).copied();
+        self.scanned += skipped + usize::from(byte.is_some());
+        byte
     }
 
     /// Checks that only whitespace remains at the end of the body.

@@ -1,7 +1,7 @@
 //! Records in REST Proxy v3: the request document that appends a record, and the response document
 //! that reports the result.
 
-use super::entry_data::EntryData;
+use super::entry_data::{DataSummary, EntryData};
 use crate::codec::record::{BASE64, HEADERS_MAX, Headers, IncomingRecord};
 use crate::codec::strict_json;
 use crate::derives::ToSchema;
@@ -9,7 +9,7 @@ use crate::records::{Encoder, push_encoded};
 use base64::Engine;
 use protocol::timestamp;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 use server_broker::Append;
 use server_core::error::{Error, ErrorKind};
 use std::borrow::Cow;
@@ -59,9 +59,31 @@ struct EntryHeader {
 }
 
 /// The result document for one record.
-pub(super) struct RecordDeliveryReport {
-    value: Value,
-    is_failure: bool,
+#[derive(Serialize)]
+pub(super) struct RecordDeliveryReport<'a> {
+    /// The id of the entry, in the response to a batch request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) id: Option<String>,
+    error_code: u16,
+    #[serde(flatten)]
+    outcome: Outcome<'a>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Outcome<'a> {
+    Appended {
+        cluster_id: &'a str,
+        topic_name: &'a str,
+        partition_id: u32,
+        offset: Option<u64>,
+        timestamp: Option<String>,
+        key: Option<DataSummary>,
+        value: Option<DataSummary>,
+    },
+    Failed {
+        message: String,
+    },
 }
 
 impl Entry {
@@ -101,7 +123,7 @@ impl Entry {
             None | Some(Value::Null) => now_ms,
             Some(raw) => {
                 let text = raw.as_str().map_or_else(|| raw.to_string(), str::to_owned);
-                timestamp::parse(&text).map_err(|reason| {
+                timestamp::parse_exact(&text).map_err(|reason| {
                     Error::new(ErrorKind::InvalidRequest, format!("timestamp {raw}: {reason}"))
                 })?
             }
@@ -135,42 +157,36 @@ impl Entry {
     }
 }
 
-impl RecordDeliveryReport {
+impl<'a> RecordDeliveryReport<'a> {
     /// Creates the report for a record that was appended.
     pub(super) fn appended(
-        cluster: &str,
-        topic: &str,
+        cluster_id: &'a str,
+        topic_name: &'a str,
         entry: &Entry,
-        partition: u32,
+        partition_id: u32,
         offset: Option<u64>,
     ) -> Self {
         let AcceptedRecord { timestamp, key_bytes, value_bytes } = entry.taken;
-        let value = json!({
-            "error_code": 200,
-            "cluster_id": cluster,
-            "topic_name": topic,
-            "partition_id": partition,
-            "offset": offset,
-            "timestamp": timestamp::format(timestamp),
-            "key": entry.key.as_ref().map(|key| key.summary(key_bytes)),
-            "value": entry.value.as_ref().map(|value| value.summary(value_bytes)),
-        });
-        Self { value, is_failure: false }
+        let outcome = Outcome::Appended {
+            cluster_id,
+            topic_name,
+            partition_id,
+            offset,
+            timestamp: timestamp::format(timestamp),
+            key: entry.key.as_ref().map(|key| key.summary(key_bytes)),
+            value: entry.value.as_ref().map(|value| value.summary(value_bytes)),
+        };
+        Self { id: None, error_code: 200, outcome }
     }
 
     /// Creates the report for a record that failed or whose outcome is unknown.
     pub(super) fn failed(error: &Error) -> Self {
-        let value = json!({ "error_code": error.row().status, "message": error.message });
-        Self { value, is_failure: true }
+        let outcome = Outcome::Failed { message: error.message.clone() };
+        Self { id: None, error_code: error.row().status, outcome }
     }
 
     /// Returns whether this reports a failure.
     pub(super) const fn is_failure(&self) -> bool {
-        self.is_failure
-    }
-
-    /// Returns the report as JSON.
-    pub(super) fn into_value(self) -> Value {
-        self.value
+        matches!(self.outcome, Outcome::Failed { .. })
     }
 }

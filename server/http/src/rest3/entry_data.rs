@@ -16,7 +16,6 @@ use crate::records::{Encoder, ProxySchema};
 use base64::Engine;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
 use server_core::error::{Error, ErrorKind};
 use server_core::registry::{SchemaType, Version};
 
@@ -29,7 +28,7 @@ pub(super) struct EntryData {
     #[schema(example = "JSON")]
     kind: Option<String>,
     /// The content, encoded as `type` specifies.
-    #[schema(value_type = Option<Value>)]
+    #[schema(value_type = Option<serde_json::Value>)]
     data: Option<Box<RawValue>>,
     /// The subject of the schema. Defaults to `TOPIC-key` or `TOPIC-value`.
     subject: Option<String>,
@@ -44,6 +43,23 @@ pub(super) struct EntryData {
     /// The schema that these fields name, once it is found.
     #[serde(skip)]
     resolved: Option<Version>,
+}
+
+/// A key or a value in the report of its record.
+#[derive(Debug, Serialize)]
+pub(super) struct DataSummary {
+    #[serde(rename = "type")]
+    kind: &'static str,
+    size: usize,
+    #[serde(flatten)]
+    schema: Option<SchemaSummary>,
+}
+
+#[derive(Debug, Serialize)]
+struct SchemaSummary {
+    subject: String,
+    schema_id: i32,
+    schema_version: i32,
 }
 
 /// The encoding of `data`.
@@ -153,23 +169,22 @@ impl EntryData {
 
     /// Returns the description of this key or value for the response, such as
     /// `{"type":"JSON","size":15}`.
-    pub(super) fn summary(&self, size: usize) -> Value {
-        if let Some(Version { subject, number, schema, .. }) = &self.resolved {
-            let name = match schema.content.schema_type {
-                SchemaType::Avro => "AVRO",
-                SchemaType::Protobuf => "PROTOBUF",
-                SchemaType::Json => "JSONSCHEMA",
-            };
-            return json!({
-                "type": name, "size": size, "subject": subject, "schema_id": schema.id, "schema_version": number,
-            });
-        }
-        let name = match self.encoding() {
-            Ok(DataEncoding::String) => "STRING",
-            Ok(DataEncoding::Json) => "JSON",
-            Ok(DataEncoding::Binary | DataEncoding::Schema(_)) | Err(_) => "BINARY",
+    pub(super) fn summary(&self, size: usize) -> DataSummary {
+        let schema_type = self.resolved.as_ref().map(|it| it.schema.content.schema_type);
+        let kind = match (schema_type, self.encoding()) {
+            (Some(SchemaType::Avro), _) => "AVRO",
+            (Some(SchemaType::Protobuf), _) => "PROTOBUF",
+            (Some(SchemaType::Json), _) => "JSONSCHEMA",
+            (None, Ok(DataEncoding::String)) => "STRING",
+            (None, Ok(DataEncoding::Json)) => "JSON",
+            (None, Ok(DataEncoding::Binary | DataEncoding::Schema(_)) | Err(_)) => "BINARY",
         };
-        json!({ "type": name, "size": size })
+        let schema = self.resolved.as_ref().map(|version| SchemaSummary {
+            subject: version.subject.to_string(),
+            schema_id: version.schema.id,
+            schema_version: version.number,
+        });
+        DataSummary { kind, size, schema }
     }
 }
 

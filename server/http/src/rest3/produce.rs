@@ -32,19 +32,18 @@ use axum::extract::{Request, State};
 use axum::http::HeaderMap;
 use axum::http::StatusCode;
 use axum::response::Response;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream;
 use protocol::TopicName;
 use protocol::batch::Compression;
 use raft::Acks;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use server_broker::{AppendOptions, Idempotence};
 use server_core::client_limits::{Budget, ConcurrencyPermit, MemoryReservation};
 use server_core::error::{Error, ErrorKind};
 use server_core::stages::{self, Stage};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -75,7 +74,7 @@ pub(super) struct ProduceBatchRequest {
         TopicPath,
     ),
     request_body(description = "One record, or several concatenated JSON documents", content((Entry = "application/json"))),
-    responses((status = 200, description = "One result document per record", body = Value))
+    responses((status = 200, description = "One result document per record", body = serde_json::Value))
 )]
 pub(super) async fn stream(
     State(state): State<HttpState>,
@@ -122,7 +121,7 @@ fn check_headers(headers: &HeaderMap) -> Result<(), Error> {
         TopicPath,
     ),
     request_body = ProduceBatchRequest,
-    responses((status = 207, description = "The result of each record, identified by its id", body = Value))
+    responses((status = 207, description = "The result of each record, identified by its id", body = serde_json::Value))
 )]
 pub(super) async fn batch(
     State(state): State<HttpState>,
@@ -150,32 +149,29 @@ pub(super) async fn batch(
     let reports =
         append(&state, RequestPrincipal::of(&parts)?, budget, &links.cluster, &topic, entries)
             .await;
-    let mut successes = Vec::new();
-    let mut failures = Vec::new();
-    for (id, report) in ids.into_iter().zip(reports) {
-        let is_failure = report.is_failure();
-        let mut report = report.into_value();
-        if let Value::Object(fields) = &mut report {
-            fields.insert("id".to_owned(), id.into());
-        }
-        if is_failure { failures.push(report) } else { successes.push(report) }
-    }
-    let body = serde_json::json!({ "successes": successes, "failures": failures });
-    let mut response = with_content_type("application/json", body.to_string());
+    let reports = ids.into_iter().zip(reports).map(|(id, mut report)| {
+        report.id = Some(id);
+        report
+    });
+    let (failures, successes): (Vec<_>, Vec<_>) =
+        reports.partition(RecordDeliveryReport::is_failure);
+    let body = BTreeMap::from([("successes", successes), ("failures", failures)]);
+    let body = serde_json::to_string(&body).expect("reports serialize to JSON");
+    let mut response = with_content_type("application/json", body);
     *response.status_mut() = StatusCode::MULTI_STATUS;
     Ok(response)
 }
 
 /// Appends records and returns one report per entry, in order, including the entries that failed to
 /// parse.
-async fn append(
+async fn append<'a>(
     state: &HttpState,
     principal: &RequestPrincipal,
     budget: &Budget,
-    cluster: &str,
-    topic: &TopicName,
+    cluster: &'a str,
+    topic: &'a TopicName,
     mut entries: Vec<Result<Entry, Error>>,
-) -> Vec<RecordDeliveryReport> {
+) -> Vec<RecordDeliveryReport<'a>> {
     let count = entries.len();
     let all_failed =
         |error: &Error| (0..count).map(|_| RecordDeliveryReport::failed(error)).collect();
@@ -292,13 +288,12 @@ impl ProduceStreamState {
             let empty_body = Error::new(ErrorKind::MalformedJson, "the body is empty");
             reports.push(RecordDeliveryReport::failed(&empty_body));
         }
-        let mut buf = BytesMut::new();
+        let mut buf = Vec::new();
         for report in reports {
-            serde_json::to_writer((&mut buf).writer(), &report.into_value())
-                .expect("JSON values serialize");
-            buf.put_slice(b"\r\n");
+            serde_json::to_writer(&mut buf, &report).expect("reports serialize to JSON");
+            buf.extend_from_slice(b"\r\n");
         }
-        Some((buf.freeze(), self))
+        Some((buf.into(), self))
     }
 
     /// Parses the buffered records, and waits for more input only if there are none.

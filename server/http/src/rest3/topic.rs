@@ -16,6 +16,7 @@ use protocol::api::TopicSummary;
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use server_broker::GuardedChange;
 use server_broker::{Created, NewTopic};
 use server_core::error::{Error, ErrorKind};
 use server_core::security::ResourceKind;
@@ -202,6 +203,9 @@ pub(super) async fn alter(
 ) -> Result<Json<Value>, Error> {
     let deadline = state.deadline(None)?;
     let count = change.partitions_count;
+    state.broker.cluster().check_growth(&topic, count)?;
+    let growth = GuardedChange::AddPartitions(topic.clone());
+    state.broker.guard().admit_as_in_kafka(growth, principal.permissions()).await?;
     let summary =
         state.broker.add_partitions(principal.requester(), (&topic, count), None, deadline).await?;
     Ok(Json(topic_resource(&links, &summary)))
@@ -223,6 +227,8 @@ pub(super) async fn delete(
     TopicPath(topic): TopicPath,
 ) -> Result<StatusCode, Error> {
     let deadline = state.deadline(None)?;
+    let change = GuardedChange::DeleteTopic(topic.clone());
+    state.broker.guard().admit_as_in_kafka(change, principal.permissions()).await?;
     state.broker.access().delete_topic(principal.requester(), &topic, deadline).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -6,6 +6,7 @@ use super::topics::{TopicRequestError, admin_error, find_duplicates};
 use crate::state::Client;
 use protocol::api::SettingView;
 use protocol::kafka::{ErrorCode, alter_configs, incremental_alter_configs};
+use server_broker::GuardedChange;
 use server_core::metadata::settings::{self, IgnoredSetting, Setting};
 use server_core::security::Operation;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,14 +38,23 @@ pub(crate) async fn alter(
             check_unique_resource(&duplicates, resource_type, &resource_name)?;
             check_unique_settings(configs.iter().map(|config| &config.name))?;
             let current = current_settings(client, resource_type, &resource_name)?;
-            let mut changes: BTreeMap<String, Option<String>> = current
+            let mut changes: BTreeMap<String, Option<String>> =
+                configs.into_iter().map(|config| (config.name, config.value)).collect();
+            let omitted: Vec<String> = current
                 .into_iter()
-                .filter(|row| !row.is_default)
-                .map(|row| (row.name, None))
+                .filter(|row| !row.is_default && !changes.contains_key(&row.name))
+                .map(|row| row.name)
                 .collect();
-            changes.extend(configs.into_iter().map(|config| (config.name, config.value)));
-            apply_changes(client, resource_type, &resource_name, changes, request.validate_only)
-                .await
+            changes.extend(omitted.iter().map(|name| (name.clone(), None)));
+            apply_changes(
+                client,
+                resource_type,
+                &resource_name,
+                changes,
+                &omitted,
+                request.validate_only,
+            )
+            .await
         };
         let (error_code, error_message) =
             result.await.err().map_or((0, None), |(code, message)| (code.0, Some(message)));
@@ -83,8 +93,15 @@ pub(crate) async fn alter_incrementally(
                 let value = value_after_change(&current, &config)?;
                 changes.insert(config.name, value);
             }
-            apply_changes(client, resource_type, &resource_name, changes, request.validate_only)
-                .await
+            apply_changes(
+                client,
+                resource_type,
+                &resource_name,
+                changes,
+                &[],
+                request.validate_only,
+            )
+            .await
         };
         let (error_code, error_message) =
             result.await.err().map_or((0, None), |(code, message)| (code.0, Some(message)));
@@ -172,21 +189,24 @@ fn value_after_change(
     }
 }
 
+/// Applies `changes`, of which those in `omitted` are resets that the request does not name.
 async fn apply_changes(
     client: &Client,
     kind: i8,
     name: &str,
     mut changes: BTreeMap<String, Option<String>>,
+    omitted: &[String],
     validate_only: bool,
 ) -> Result<(), TopicRequestError> {
     let deadline = Instant::now() + ALTER_TIMEOUT;
     if kind == GROUP {
-        return group_configs::alter(client, name, changes, validate_only, deadline).await;
+        return group_configs::alter(client, name, changes, omitted, validate_only, deadline).await;
     }
     let name = authorized_topic(client, name, Operation::AlterConfigs)?;
     // Kafka lets a client reset a setting that does not exist.
     changes.retain(|name, value| value.is_some() || Setting::named(name).is_ok());
-    let guard = client.broker().queues().check_settings_keep_jobs(&name, &changes).await;
+    let change = GuardedChange::Settings(name.clone(), changes.clone());
+    let guard = client.broker().guard().admit_as_in_kafka(change, &client.permissions()).await;
     guard.map_err(|error| admin_error(&error))?;
     if validate_only {
         let result = client.broker().cluster().check_topic_changes(&name, &changes);

@@ -6,11 +6,12 @@ use super::topics::{TopicRequestError, admin_error};
 use crate::state::Client;
 use protocol::api::SettingView;
 use protocol::kafka::ErrorCode;
-use server_broker::QueueEdit;
+use server_broker::{GuardedChange, QueueEdit};
 use server_core::config::share_defaults;
 use server_core::metadata::Image;
-use server_core::queue::{QUEUE_SETTINGS, QueueSetting, SettingChanges};
+use server_core::queue::{QUEUE_SETTINGS, QueueSetting, SettingChanges, names};
 use server_core::security::Operation;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -44,11 +45,12 @@ pub(super) fn alterable_settings(
     Ok(queue_settings(&cluster.metadata(), name))
 }
 
-/// Changes the settings of a group.
+/// Changes the settings of a group. `omitted` lists the resets that the request does not name.
 pub(super) async fn alter(
     client: &Client,
     name: &str,
     mut changes: SettingChanges,
+    omitted: &[String],
     validate_only: bool,
     deadline: Instant,
 ) -> Result<(), TopicRequestError> {
@@ -64,8 +66,25 @@ pub(super) async fn alter(
         return Ok(());
     }
     authorize_topics(client, &image, name, &changes)?;
-    let edit = QueueEdit { creates: true, settings: changes, validate_only, ..Default::default() };
-    let result = Box::pin(client.broker().queues().edit_share_group(&group, edit, deadline)).await;
+    let queues = client.broker().queues();
+    let mut edit =
+        QueueEdit { creates: true, settings: changes, validate_only, ..Default::default() };
+    queues.add_share_defaults(&group, &mut edit);
+    if image.has_queue(name) {
+        queues.validate(&group, &edit).map_err(|error| admin_error(&error))?;
+        let change = GuardedChange::QueueSettings(group.clone(), edit.settings.clone());
+        let omission = GuardedChange::Omit {
+            queue: group.clone(),
+            topics: BTreeSet::new(),
+            dead_letter_topic: omitted.iter().any(|setting| setting == names::DEAD_LETTER_TOPIC),
+        };
+        for change in [change, omission] {
+            let admitted =
+                client.broker().guard().admit_as_in_kafka(change, &client.permissions()).await;
+            admitted.map_err(|error| admin_error(&error))?;
+        }
+    }
+    let result = Box::pin(queues.edit(&group, edit, deadline)).await;
     result.map(drop).map_err(|error| admin_error(&error))
 }
 

@@ -8,6 +8,7 @@ use crate::state::Client;
 use protocol::TopicPartition;
 use protocol::api::Isolation;
 use protocol::kafka::{ErrorCode, delete_records, list_offsets, offset_for_leader_epoch};
+use server_broker::GuardedChange;
 use server_broker::{LocalPartition, NotServed};
 use server_core::fan_out::join_all;
 use server_core::memory::decompression;
@@ -247,10 +248,13 @@ async fn trim(
         offset => u64::try_from(offset).map_err(|_negative| ErrorCode::OFFSET_OUT_OF_RANGE)?,
     };
     let at = TopicPartition::new(resolved.name.clone(), lookup::partition(partition));
-    // Kafka's response has no field for a warning.
-    let at_risk = client.broker().queues().at_risk_below([(at.clone(), offset)].into(), None).await;
-    let verdict = at_risk.map_err(|error| errors::of_partition(&error))?.verdict("the trim");
-    verdict.require_safe().map_err(|_no_message_field| ErrorCode::POLICY_VIOLATION)?;
+    let change = GuardedChange::Trim([(at.clone(), offset)].into());
+    client.broker().guard().admit_as_in_kafka(change, &client.permissions()).await.map_err(
+        |error| {
+            let is_refused = error.kind == server_core::error::ErrorKind::PolicyViolation;
+            if is_refused { ErrorCode::POLICY_VIOLATION } else { errors::of_partition(&error) }
+        },
+    )?;
     let TopicPartition { topic, partition } = at;
     let bounds = replicas.trim(&topic, partition, offset, deadline).await;
     bounds

@@ -7,6 +7,7 @@ use protocol::TopicName;
 use protocol::kafka::create_topics::CreatableTopic;
 use protocol::kafka::{ErrorCode, create_partitions, create_topics, delete_topics};
 use raft::NodeId;
+use server_broker::GuardedChange;
 use server_broker::{Created, NewTopic, ReplicaAssignment, Requester};
 use server_core::error::{Error, ErrorKind};
 use server_core::fan_out::{FanOut, join_all};
@@ -266,7 +267,16 @@ pub(crate) async fn delete(
         let result = match topic {
             Ok(resolved) => {
                 let access = client.broker().access();
-                let result = access.delete_topic(requester, &resolved.name, deadline).await;
+                let change = GuardedChange::DeleteTopic(resolved.name.clone());
+                let result = match client
+                    .broker()
+                    .guard()
+                    .admit_as_in_kafka(change, &client.permissions())
+                    .await
+                {
+                    Ok(()) => access.delete_topic(requester, &resolved.name, deadline).await,
+                    refused @ Err(_) => refused,
+                };
                 result.map(|()| resolved).map_err(|error| mutation_error(requester, &error))
             }
             Err(ErrorCode::INVALID_REQUEST) => {
@@ -348,6 +358,9 @@ async fn add_partitions(
         }
         None => None,
     };
+    let change = GuardedChange::AddPartitions(resolved.name.clone());
+    let admitted = client.broker().guard().admit_as_in_kafka(change, &client.permissions()).await;
+    admitted.map_err(|error| mutation_error(requester, &error))?;
     if validate_only {
         return Ok(());
     }

@@ -144,7 +144,9 @@ impl QuoteCheck {
             output.extend_from_slice(self.marks.take());
             output.push(b'\n');
         }
-        for &byte in input {
+        let mut rest = input;
+        while let Some((&byte, after)) = self.copy_plain(rest, output).split_first() {
+            rest = after;
             match self.marks.next(byte, self.row_bytes == 0) {
                 Match::Pending => {}
                 Match::Mark => {
@@ -160,6 +162,21 @@ impl QuoteCheck {
             }
         }
         None
+    }
+
+    /// Copies the bytes within a field that change neither the state nor the line, and returns the
+    /// rest. The byte that exceeds the size limit is left to [`Self::copy_byte`].
+    fn copy_plain<'a>(&mut self, input: &'a [u8], output: &mut Vec<u8>) -> &'a [u8] {
+        let end = match self.state {
+            State::Quoted => b'"',
+            State::Unquoted => self.delimiter,
+            State::FieldStart | State::AfterQuote => return input,
+        };
+        let len = memchr::memchr2(end, b'\n', input).unwrap_or(input.len());
+        let (plain, rest) = input.split_at(len.min(ITEM_BYTES_MAX.saturating_sub(self.row_bytes)));
+        self.row_bytes += plain.len();
+        output.extend_from_slice(plain);
+        rest
     }
 
     fn copy_byte(&mut self, byte: u8, output: &mut Vec<u8>) -> Result<(), String> {
@@ -200,6 +217,17 @@ const LITERAL_HINT: &str = "pass --quotes literal if quotes are ordinary charact
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_text_of_a_field_is_copied_in_one_step() {
+        for (start, text, rest) in [("a", "b\"c,d", ",d"), ("\"", "b,c\nd\"", "\nd\"")] {
+            let mut check = QuoteCheck::new(b',', Quotes::Csv, false, 1);
+            let mut output = Vec::new();
+            assert_eq!(check.copy(start.as_bytes(), &mut output), None);
+            assert_eq!(check.copy_plain(text.as_bytes(), &mut output), rest.as_bytes());
+            assert_eq!((output.len(), check.row_bytes), (4, 4));
+        }
+    }
 
     #[test]
     fn a_row_is_rejected_at_the_size_limit() {

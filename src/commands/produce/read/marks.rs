@@ -47,7 +47,16 @@ pub(super) fn remove_from_json() -> impl FnMut(&[u8], &mut Vec<u8>) -> Option<St
         if input.is_empty() {
             output.extend_from_slice(marks.take());
         }
-        for &byte in input {
+        let mut rest = input;
+        loop {
+            if in_string && !is_escaped {
+                let len = memchr::memchr2(b'"', b'\\', rest).unwrap_or(rest.len());
+                let (plain, after) = rest.split_at(len);
+                output.extend_from_slice(plain);
+                rest = after;
+            }
+            let Some((&byte, after)) = rest.split_first() else { break };
+            rest = after;
             let Match::Data(held) = marks.next(byte, !in_string) else { continue };
             output.extend_from_slice(held);
             output.push(byte);

@@ -14,10 +14,14 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{env, fmt};
+use tokio::time::{Instant, sleep};
 
 /// The directory in which the kubelet provides the service account.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time for which a start repeats its requests while the API is unavailable.
+const OUTAGE_MAX: Duration = Duration::from_mins(1);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The maximum size of a response. The API server accepts no larger object.
 const RESPONSE_BYTES_MAX: usize = 3 << 20;
 
@@ -48,6 +52,29 @@ impl From<ApiError> for Failure {
             ApiError::Missing(_) | ApiError::Denied(_) => refusal(error.to_string()),
             ApiError::Unavailable(_) => Self::new(Exit::Unavailable, error.to_string()),
         }
+    }
+}
+
+/// A series of failed attempts. The API server sheds load with 429, and expects a retry.
+#[derive(Debug, Default)]
+pub(super) struct Outage {
+    since: Option<Instant>,
+}
+
+impl Outage {
+    /// Waits until the next attempt is due, or returns `error` if there is none.
+    pub(super) async fn wait(&mut self, error: ApiError) -> Result<(), ApiError> {
+        if !self.allows_retry(&error, Instant::now()) {
+            return Err(error);
+        }
+        tracing::warn!("retrying: {error}");
+        sleep(RETRY_DELAY).await;
+        Ok(())
+    }
+
+    fn allows_retry(&mut self, error: &ApiError, now: Instant) -> bool {
+        let since = *self.since.get_or_insert(now);
+        matches!(error, ApiError::Unavailable(_)) && now < since + OUTAGE_MAX
     }
 }
 
@@ -193,6 +220,22 @@ fn unavailable(error: &dyn Error) -> ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_unavailable_api_is_retried_and_only_for_a_minute() {
+        let start = Instant::now();
+        let mut outage = Outage::default();
+        for (seconds, error, expected) in [
+            (0, ApiError::Unavailable(String::new()), true),
+            (1, ApiError::Denied(String::new()), false),
+            (2, ApiError::Missing(String::new()), false),
+            (59, ApiError::Unavailable(String::new()), true),
+            (60, ApiError::Unavailable(String::new()), false),
+        ] {
+            let now = start + Duration::from_secs(seconds);
+            assert_eq!(outage.allows_retry(&error, now), expected, "{error:?} after {seconds} s");
+        }
+    }
 
     #[test]
     fn only_the_api_server_can_say_that_an_object_is_gone() {

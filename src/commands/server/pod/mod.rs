@@ -19,13 +19,14 @@ mod volume;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use admission::{Admission, Entry};
-use api::{Api, ApiError};
+use api::{Api, ApiError, Outage};
 use names::Names;
 use placement::Placement;
 use roster::Roster;
 use serde::{Deserialize, Serialize};
 use server::Server;
 use server_core::config::{Config, InitialMember, InvalidFlag, KafkaListener};
+use server_core::memory::MemoryLimit;
 use std::convert::Infallible;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -68,6 +69,13 @@ pub(super) struct PodArgs {
     external_host: Option<String>,
 }
 
+impl PodArgs {
+    /// Returns whether the node runs as a pod.
+    pub(super) fn is_given(&self) -> bool {
+        self.pod.is_some()
+    }
+}
+
 /// Everything about a start that depends on the Kubernetes API.
 #[derive(Debug, Serialize, Deserialize)]
 struct Plan {
@@ -103,23 +111,37 @@ impl Pod {
         let names = Names::parse(pod, &hosts).map_err(refusal)?;
         let api = Api::of_pod()?;
         let volume = Volume::read(&config.data)?;
+        let mut outage = Outage::default();
         let plan = loop {
             let (roster, size, placement) = match observe(args, &names, &api).await {
                 Ok(observed) => observed,
-                Err(error) => break saved_plan(volume, error)?,
+                Err(error) => match saved_plan(volume, error) {
+                    Ok(plan) => break plan,
+                    Err(error) => {
+                        outage.wait(error).await?;
+                        continue;
+                    }
+                },
             };
             let Admission { node, entry, set_aside } =
                 admission::admit(&names, volume, &roster).map_err(refusal)?;
             tls_links::create(config, node)?;
+            let claim = roster.claim(&names, node, volume.has_data);
             // Even without new entries, this proves that the pod may write the roster.
-            api.set_entries(&names.roster(), &roster.claim(&names, node, volume.has_data).0)
-                .await?;
+            if let Err(error) = api.set_entries(&names.roster(), &claim.0).await {
+                if !roster.excuses(&claim, &error) {
+                    outage.wait(error).await?;
+                    continue;
+                }
+                tracing::warn!("cannot update the ConfigMap {}: {error}", names.roster());
+            }
             let awaited = admission::awaited_pods(&names, volume, &roster, entry);
             if !awaited.is_empty() {
                 tracing::info!(
                     "waiting for {}, whose volumes may hold a cluster",
                     awaited.join(", ")
                 );
+                outage = Outage::default();
                 sleep(FOUNDERS_INTERVAL).await;
                 continue;
             }
@@ -170,6 +192,14 @@ impl Pod {
         });
         drop(timeout(LABEL_TIMEOUT, write).await);
     }
+}
+
+/// Lets the lower of the setting and the system's limit apply. The manifests pass the container's
+/// limit as the setting, but Linux rounds that down to whole pages, `memory.high` may be lower, and
+/// the machine may be smaller.
+pub(super) fn fit_memory_limit(config: &mut Config, system: MemoryLimit) {
+    config.memory_limit_bytes =
+        config.memory_limit_bytes.filter(|bytes| !system.is_exceeded_by(*bytes));
 }
 
 /// Returns the failure of a start that needs the operator's action.
@@ -245,6 +275,22 @@ fn configure(config: &mut Config, names: &Names, plan: &Plan) -> Result<(), Inva
 #[cfg(test)]
 mod tests {
     use super::*;
+    use server_core::memory::LimitSource;
+
+    #[test]
+    fn a_pod_uses_the_lower_of_its_memory_setting_and_the_systems_limit() {
+        for (setting, bytes, source, expected) in [
+            (2_000_000_000, 1_999_998_976, LimitSource::Cgroup, None),
+            (2_000_000_000, 1 << 30, LimitSource::Machine, None),
+            (1 << 30, 1 << 30, LimitSource::Cgroup, Some(1 << 30)),
+            (1 << 29, 1 << 30, LimitSource::Machine, Some(1 << 29)),
+            (1 << 30, 1 << 29, LimitSource::Assumed, Some(1 << 30)),
+        ] {
+            let mut config = Config { memory_limit_bytes: Some(setting), ..Config::default() };
+            fit_memory_limit(&mut config, MemoryLimit { bytes, source });
+            assert_eq!(config.memory_limit_bytes, expected, "{setting} in {bytes} ({source:?})");
+        }
+    }
 
     #[test]
     fn a_plan_gives_a_valid_configuration() {

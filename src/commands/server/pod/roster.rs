@@ -101,6 +101,13 @@ impl Roster {
         }
         added
     }
+
+    /// Returns whether a pod may start although writing its `claim` failed. An admission webhook
+    /// that is down rejects every write, even one that changes nothing.
+    pub(super) fn excuses(&self, claim: &Self, error: &ApiError) -> bool {
+        matches!(error, ApiError::Unavailable(_))
+            && claim.0.iter().all(|(key, value)| self.0.get(key) == Some(value))
+    }
 }
 
 /// Copies the membership from the metadata to the roster.
@@ -122,6 +129,29 @@ pub(super) async fn publish(api: &Api, names: &Names, server: &Server) -> Infall
                 tracing::warn!("cannot update the ConfigMap {}: {error}", names.roster());
                 sleep(RETRY_DELAY).await;
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_starts_without_writing_only_if_the_roster_has_its_claim() {
+        let names = Names::parse("o-1", "10.0.0.1 o-1.o").unwrap();
+        let unavailable = ApiError::Unavailable(String::new());
+        for (case, entries, node, expected) in [
+            ("a restart", "o-1=2 node-2.joined=c", 2, true),
+            ("a restart before joining", "o-1=2", 2, true),
+            ("a deleted roster", "", 2, false),
+            ("a new id", "o-1=2 node-2.joined=c node-2.removed=c", 102, false),
+        ] {
+            let entries = entries.split_whitespace().filter_map(|it| it.split_once('='));
+            let roster = Roster(entries.map(|(key, value)| (key.into(), value.into())).collect());
+            let claim = roster.claim(&names, node, true);
+            assert_eq!(roster.excuses(&claim, &unavailable), expected, "{case}");
+            assert!(!roster.excuses(&claim, &ApiError::Denied(String::new())), "{case}");
         }
     }
 }

@@ -42,12 +42,14 @@ pub(super) struct SimulatedMachine {
     pub(super) sync_delay: Duration,
     pub(super) size: Option<u64>,
     pub(super) free_bytes: Option<u64>,
+    pub(super) inodes: Option<crate::disk::Inodes>,
     /// The number of open handles, which `open_files_max` limits.
     pub(super) open_files: u64,
     pub(super) open_files_max: Option<u64>,
     pub(super) failing_reads: u32,
     pub(super) short_write: Option<usize>,
     pub(super) counts: SyncCounts,
+    pub(super) reads: u64,
 }
 
 impl SimulatedMachine {
@@ -179,6 +181,7 @@ impl SimulatedMachine {
             next_id: self.next_id,
             size: self.size,
             free_bytes: self.free_bytes,
+            inodes: self.inodes,
             ..Self::default()
         }
     }

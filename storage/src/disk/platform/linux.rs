@@ -1,9 +1,13 @@
 //! The file system calls of Linux.
 
 use super::data_offset;
-use rustix::fs::{FallocateFlags, SeekFrom, fallocate, fdatasync, fsync, seek, statfs, syncfs};
+use rustix::fs::{
+    FallocateFlags, OFlags, SeekFrom, fallocate, fcntl_getfl, fcntl_setfl, fdatasync, fsync, seek,
+    statfs, syncfs,
+};
+use rustix::io::{ReadWriteFlags, preadv2};
 use std::fs::File;
-use std::io;
+use std::io::{self, IoSliceMut};
 use std::path::Path;
 
 /// The `statfs` magic numbers of common file systems (`linux/magic.h`).
@@ -47,6 +51,22 @@ pub(crate) fn allocate_beyond_end(file: &File, end: u64, bytes: u64) -> io::Resu
 /// Returns the offset of the first possibly nonzero byte at or after `offset`.
 pub(crate) fn next_data(file: &File, offset: u64) -> io::Result<Option<u64>> {
     data_offset(file, offset, seek(file, SeekFrom::Data(offset)))
+}
+
+/// Prepares a file for [`read_cached`], and returns whether it supports that call.
+///
+/// `RWF_NOWAIT` does not cover the update of the access time, which can wait for the file system's
+/// journal. Only the file's owner may turn that update off.
+pub(crate) fn enable_cached_reads(file: &File) -> bool {
+    // A read at this offset tests the flag without starting any readahead.
+    const BEYOND_END: u64 = 1 << 62;
+    fcntl_getfl(file).and_then(|flags| fcntl_setfl(file, flags | OFlags::NOATIME)).is_ok()
+        && read_cached(file, BEYOND_END, &mut [0]).is_ok()
+}
+
+/// Reads up to the first page that is not in the page cache, and returns the number of bytes read.
+pub(crate) fn read_cached(file: &File, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+    Ok(preadv2(file, &mut [IoSliceMut::new(buffer)], offset, ReadWriteFlags::NOWAIT)?)
 }
 
 /// Returns the type of the directory's file system, such as `ext4`, if it is known.

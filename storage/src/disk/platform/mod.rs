@@ -8,6 +8,7 @@
 //! | [`allocate`] | `fallocate` | `F_PREALLOCATE` and `ftruncate` |
 //! | [`allocate_beyond_end`] | `fallocate` with `FALLOC_FL_KEEP_SIZE` | unsupported |
 //! | [`next_data`] | `SEEK_DATA` | `SEEK_HOLE`, then `SEEK_DATA` |
+//! | [`read_cached`] | `preadv2` with `RWF_NOWAIT` | unsupported |
 //! | [`file_system_name`] | the magic number from `statfs` | the name from `statfs` |
 //!
 //! The tests run both implementations on Linux. There, `portable` syncs with `fsync` and allocates
@@ -24,7 +25,8 @@ use linux as native;
 use portable as native;
 
 pub(crate) use native::{
-    allocate, allocate_beyond_end, next_data, sync_all, sync_data, sync_filesystem,
+    allocate, allocate_beyond_end, enable_cached_reads, next_data, read_cached, sync_all,
+    sync_data, sync_filesystem,
 };
 
 use rustix::fs::{SeekFrom, seek};

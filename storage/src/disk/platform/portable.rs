@@ -69,6 +69,16 @@ pub(crate) fn next_data(file: &File, offset: u64) -> io::Result<Option<u64>> {
     data_offset(file, offset, found)
 }
 
+/// Returns that the file does not support [`read_cached`].
+pub(crate) fn enable_cached_reads(_file: &File) -> bool {
+    false
+}
+
+/// Fails, because every portable read may wait for the disk.
+pub(crate) fn read_cached(_file: &File, _offset: u64, _buffer: &mut [u8]) -> io::Result<usize> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// Returns the type of the directory's file system, such as `apfs`, if it is known.
 pub(super) fn file_system_name(dir: &Path) -> io::Result<Option<String>> {
     #[cfg(target_os = "macos")]

@@ -49,6 +49,16 @@ macro_rules! contract {
             }
 
             #[test]
+            fn a_cached_read_returns_written_bytes_if_it_is_supported() {
+                let file = tempfile::tempfile().unwrap();
+                file.write_all_at(b"cached", 0).unwrap();
+                let is_supported = $platform::enable_cached_reads(&file);
+                let mut buffer = [0; 8];
+                let read = $platform::read_cached(&file, 2, &mut buffer).ok();
+                assert_eq!(read.map(|len| &buffer[..len]), is_supported.then_some(&b"ched"[..]));
+            }
+
+            #[test]
             fn the_search_for_data_skips_holes_but_no_data() {
                 let file = sparse_file();
                 let next = |offset| $platform::next_data(&file, offset).unwrap();

@@ -7,6 +7,7 @@ use super::file::SegmentFile;
 use super::frame::{FRAME_HEADER_BYTES, to_u64, to_usize};
 use crate::engine::batches::{BatchRead, ReadPlan, Verdict};
 use crate::{Index, Offset, StoredEntry};
+use bytes::Bytes;
 use std::io;
 
 /// The size at which a system call reads no further stride. The checksum then finds the bytes in
@@ -42,7 +43,11 @@ impl SegmentFile {
 
     /// Passes the entries below `end` to a read until it is done.
     pub(super) fn read_batches(&self, end: Index, read: &mut BatchRead) -> io::Result<()> {
-        let _guard = self.block_truncation();
+        let _guard = if read.may_wait() {
+            self.block_truncation()
+        } else {
+            self.try_block_truncation().ok_or(io::ErrorKind::WouldBlock)?
+        };
         let Some(start) = self.with_extent(|extent| self.seek(extent, read.next)) else {
             return Ok(());
         };
@@ -76,7 +81,7 @@ impl SegmentFile {
         read: &mut BatchRead,
     ) -> io::Result<Boundary> {
         let start = at.position;
-        let chunk = self.bytes_at(start, bytes.max(FRAME_HEADER_BYTES))?;
+        let chunk = self.bytes_for(read, start, bytes.max(FRAME_HEADER_BYTES))?;
         if chunk.len() < bytes.max(FRAME_HEADER_BYTES) {
             return Err(self.corrupt_frame(start, "the file ends within the frame"));
         }
@@ -98,7 +103,7 @@ impl SegmentFile {
                         chunk.slice(payload_start..payload_start + len)
                     } else {
                         // The first batch is larger than the limit of the read.
-                        self.bytes_at(start + to_u64(payload_start), len)?
+                        self.bytes_for(read, start + to_u64(payload_start), len)?
                     };
                     self.check_payload(&frame, &payload, at.position)?;
                     read.offer(StoredEntry { header: frame.header, payload });
@@ -108,6 +113,14 @@ impl SegmentFile {
         }
         read.release_buffer(first, chunk.len());
         Ok(at)
+    }
+
+    /// Reads `len` bytes at `position`, from the page cache alone if `read` must not wait.
+    fn bytes_for(&self, read: &mut BatchRead, position: u64, len: usize) -> io::Result<Bytes> {
+        let Some(room) = &mut read.cached_room else { return self.bytes_at(position, len) };
+        *room = room.checked_sub(len).ok_or(io::ErrorKind::WouldBlock)?;
+        let bytes = self.file.read_cached(position, len).ok_or(io::ErrorKind::WouldBlock)?;
+        Ok(Bytes::from(bytes))
     }
 
     /// Returns the last known boundary at or before the entry that contains `offset`.

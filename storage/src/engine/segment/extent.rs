@@ -12,6 +12,8 @@ use crate::{Header, Index, Offset};
 const STRIDE_BYTES: u64 = 64 << 10;
 /// The size from which a frame is a stride of its own.
 const LARGE_FRAME_BYTES: u64 = 32 << 10;
+/// The bound of a row that follows entries whose timestamps are not known.
+pub(super) const UNKNOWN_TIMESTAMP: i64 = i64::MAX;
 
 /// The start of a frame, or the end of the last one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,6 +24,9 @@ pub(super) struct Boundary {
     pub(super) position: u64,
     /// The sum of the [`batch_bytes`] of the segment's earlier entries.
     pub(super) batch_bytes: u64,
+    /// An upper bound on the timestamps of the segment's earlier entries. It never decreases from
+    /// one row to the next.
+    pub(super) max_timestamp: i64,
 }
 
 impl Boundary {
@@ -32,6 +37,7 @@ impl Boundary {
             offset: header.next_offset(),
             position: self.position + frame_bytes(header.payload_len),
             batch_bytes: self.batch_bytes + to_u64(batch_bytes(header)),
+            max_timestamp: self.max_timestamp.max(header.max_timestamp),
         }
     }
 
@@ -56,8 +62,13 @@ pub(super) struct Extent {
 
 impl Extent {
     pub(super) fn empty(first: Index) -> Self {
-        let end =
-            Boundary { index: first, offset: Offset::ZERO, position: HEADER_BYTES, batch_bytes: 0 };
+        let end = Boundary {
+            index: first,
+            offset: Offset::ZERO,
+            position: HEADER_BYTES,
+            batch_bytes: 0,
+            max_timestamp: i64::MIN,
+        };
         Self { rows: Vec::new(), end }
     }
 
@@ -83,6 +94,7 @@ impl Extent {
 
     /// Extends the extent by a stride of damaged bytes, and by the frame at `start` after them.
     pub(super) fn push_after_gap(&mut self, start: Boundary, header: &Header) {
+        let start = Boundary { max_timestamp: UNKNOWN_TIMESTAMP, ..start };
         self.rows.extend([self.end, start]);
         self.end = start.after(header);
     }
@@ -108,6 +120,20 @@ impl Extent {
     pub(super) fn row_of_offset(&self, offset: Offset) -> Option<Boundary> {
         let after = self.rows.partition_point(|row| row.offset <= offset);
         self.rows.get(after.checked_sub(1)?).copied().filter(|_| offset < self.end.offset)
+    }
+
+    /// Returns the last row before which all timestamps are known to be below `timestamp`.
+    pub(super) fn row_of_timestamp(&self, timestamp: i64) -> Option<Boundary> {
+        let after = self.rows.partition_point(|row| row.max_timestamp < timestamp);
+        self.rows.get(after.checked_sub(1)?).copied()
+    }
+
+    /// Copies the timestamp bound of `at` to its row, if it is the start of one.
+    pub(super) fn tighten(&mut self, at: Boundary) {
+        let found = self.rows.binary_search_by_key(&at.index, |row| row.index);
+        if let Some(row) = found.ok().and_then(|number| self.rows.get_mut(number)) {
+            row.max_timestamp = at.max_timestamp;
+        }
     }
 
     /// Returns the ends of the strides that end after `start`.
@@ -164,6 +190,23 @@ pub(super) mod tests {
         let rows = extent(&[100, 100, 40_000, 100, 100, 40_000, 40_000]).rows;
         let indexes: Vec<u64> = rows.iter().map(|row| row.index.get()).collect();
         assert_eq!(indexes, [100, 102, 103, 105, 106]);
+    }
+
+    #[test]
+    fn a_lookup_by_time_does_not_skip_a_gap() {
+        let mut extent = extent(&[40_000; 3]);
+        let gap = extent.end;
+        let start = Boundary { index: Index::new(105), position: gap.position + 999, ..gap };
+        let header = Header {
+            position: Position::new(Term::new(1), start.index),
+            kind: EntryKind::Data,
+            base_offset: start.offset,
+            record_count: 10,
+            max_timestamp: 7,
+            payload_len: 100,
+        };
+        extent.push_after_gap(start, &header);
+        assert_eq!(extent.row_of_timestamp(7), Some(gap));
     }
 
     #[test]

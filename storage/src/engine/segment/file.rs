@@ -93,6 +93,11 @@ impl SegmentFile {
         self.truncation_lock.read()
     }
 
+    /// Blocks truncations as [`Self::block_truncation`] does, unless one is running or waiting.
+    pub(super) fn try_block_truncation(&self) -> Option<RwLockReadGuard<'_, ()>> {
+        self.truncation_lock.try_read()
+    }
+
     /// Blocks readers until the guard is dropped, for the duration of a truncation.
     pub(super) fn block_readers(&self) -> RwLockWriteGuard<'_, ()> {
         self.truncation_lock.write()
@@ -306,6 +311,24 @@ impl SegmentFile {
             }
             at = end;
         }
+    }
+
+    /// Returns the first entry that is unreadable or has a timestamp of at least `timestamp`. The
+    /// search stops at `below`.
+    pub(super) fn skip_earlier(&self, timestamp: i64, below: Index) -> Index {
+        let _guard = self.block_truncation();
+        let (row, end) =
+            self.with_extent(|extent| (extent.row_of_timestamp(timestamp), extent.end.index));
+        let Some(mut at) = row else { return self.id.first };
+        let mut buffer = ReadAheadBuffer::new(&*self.file, SCAN_BUFFER_BYTES);
+        while at.index < end.min(below)
+            && let Ok(frame) = self.header_at(&mut buffer, at.position, at.index)
+            && frame.header.max_timestamp < timestamp
+        {
+            at = at.after(&frame.header);
+            self.publish(|extent| extent.tighten(at));
+        }
+        at.index
     }
 
     fn header_at(

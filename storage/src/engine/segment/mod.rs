@@ -260,6 +260,24 @@ impl SegmentEngine {
         }
     }
 
+    /// Calls `inspect` with a segment's file, unless getting it could mean waiting for the disk.
+    ///
+    /// The slots stay locked, so `inspect` must be brief. A removal could otherwise leave this
+    /// thread to close the deleted file, which frees its blocks.
+    fn with_open_file<T>(
+        &self,
+        id: SegmentId,
+        inspect: impl FnOnce(&SegmentFile) -> T,
+    ) -> Option<T> {
+        // A replacement holds this lock while it waits for the disk.
+        let slots = self.slots.try_read()?;
+        let file = match slots.get(&id)? {
+            SegmentSlot::Active(active) => Arc::clone(active.file()),
+            SegmentSlot::Sealed(sealed) => self.sealed_files.cached(sealed)?,
+        };
+        Some(inspect(&file))
+    }
+
     /// Runs `operation`. If it fails for lack of file descriptors, closes idle files and retries
     /// once.
     fn retry_on_emfile<T>(&self, operation: impl Fn() -> io::Result<T>) -> io::Result<T> {
@@ -720,23 +738,17 @@ impl Engine for SegmentEngine {
         Ok(found.map_err(|error| self.not_found_if_removed(segment, error))?.unwrap_or(entries.end))
     }
 
+    fn skip_earlier(&self, segment: SegmentId, below: Index, timestamp: i64) -> Index {
+        self.segment_file(segment).map_or(segment.first, |file| file.skip_earlier(timestamp, below))
+    }
+
     fn plan(&self, segment: SegmentId, _: Range<Index>, plan: &mut ReadPlan) -> io::Result<()> {
         let planned = self.segment_file(segment).map(|file| file.plan(plan));
         planned.map_err(|error| self.not_found_if_removed(segment, error))
     }
 
     fn plan_from_memory(&self, segment: SegmentId, plan: &mut ReadPlan) {
-        // A replacement holds this lock while it waits for the disk.
-        let Some(slots) = self.slots.try_read() else { return };
-        match slots.get(&segment) {
-            Some(SegmentSlot::Active(active)) => active.file().plan(plan),
-            Some(SegmentSlot::Sealed(sealed)) => {
-                if let Some(file) = self.sealed_files.cached(sealed) {
-                    file.plan(plan);
-                }
-            }
-            None => {}
-        }
+        self.with_open_file(segment, |file| file.plan(plan));
     }
 
     fn read_batches(
@@ -747,6 +759,16 @@ impl Engine for SegmentEngine {
     ) -> io::Result<()> {
         let read = self.segment_file(segment).and_then(|file| file.read_batches(entries.end, read));
         read.map_err(|error| self.not_found_if_removed(segment, error))
+    }
+
+    fn read_cached_batches(
+        &self,
+        segment: SegmentId,
+        entries: Range<Index>,
+        read: &mut BatchRead,
+    ) -> io::Result<()> {
+        self.with_open_file(segment, |file| file.read_batches(entries.end, read))
+            .ok_or(io::ErrorKind::WouldBlock)?
     }
 
     fn search(self: Arc<Self>, segment: SegmentId, from: Index) -> io::Result<Search> {

@@ -401,7 +401,7 @@ mod tests {
 
     #[test]
     fn deletion_is_gradual_unless_the_space_is_needed() {
-        let disk = |free| FileSystemSize { total: 1000, free };
+        let disk = |free| FileSystemSize { total: 1000, free, inodes: None };
         assert!(!is_space_needed(disk(80), 0, 2), "steady retention on a mostly full disk");
         assert!(!is_space_needed(disk(300), 0, 600), "a large topic on a disk with ample space");
         assert!(is_space_needed(disk(80), 0, 30), "the trash grows faster than it is emptied");

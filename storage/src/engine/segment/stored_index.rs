@@ -5,6 +5,8 @@
 //!   row, end:    index u64, offset u64, position u64, batch bytes u64    (little-endian)
 //! ```
 //!
+//! A row has no timestamp bound here. Lookups by time restore those as they pass the rows.
+//!
 //! An index is only a cache. It is never synced, and a failure to read or write it is not an error.
 //! It is used only if all of these hold:
 //! - Its checksum matches under the segment's salt, which changes when the file is rewritten.
@@ -12,7 +14,7 @@
 //! - The segment has the same last frame at the same position. A truncation keeps the salt, but
 //!   two logs with the same term at an index have the same entries before it.
 
-use super::extent::{Boundary, Extent};
+use super::extent::{Boundary, Extent, UNKNOWN_TIMESTAMP};
 use super::file::SegmentFile;
 use super::frame::{ChecksumSeed, FRAME_HEADER_BYTES, FrameHeader, to_usize};
 use crate::disk::{Disk, DiskFile};
@@ -27,6 +29,8 @@ const MAGIC: &[u8; 8] = b"OttlaIx1";
 const FILE_BYTES_MAX: u64 = 32 << 20;
 /// The free space below which no index is written, so that a cache never uses the disk's reserve.
 const FREE_BYTES_MIN: u64 = 32 << 20;
+/// The number of free inodes below which no index is written.
+const FREE_INODES_MIN: u64 = 1024;
 
 /// The directory of the stored indexes.
 pub(super) struct StoredIndexes {
@@ -70,7 +74,8 @@ impl StoredIndexes {
     }
 
     fn write(&self, segment: &SegmentFile) -> io::Result<()> {
-        if self.disk.room(&self.data_dir)?.free < FREE_BYTES_MIN {
+        let room = self.disk.room(&self.data_dir)?;
+        if room.free < FREE_BYTES_MIN || room.inodes.is_some_and(|it| it.free < FREE_INODES_MIN) {
             return Ok(());
         }
         let extent = segment.with_extent(Extent::clone);
@@ -137,10 +142,17 @@ fn decode(bytes: &[u8], seed: ChecksumSeed) -> Option<(&[u8], Extent)> {
     let (last_header, rows) = body.strip_prefix(MAGIC)?.split_at_checked(FRAME_HEADER_BYTES)?;
     let to_row = |fields: &[[u8; 8]; 4]| {
         let [index, offset, position, batch_bytes] = fields.map(u64::from_le_bytes);
-        Boundary { index: Index::new(index), offset: Offset::new(offset), position, batch_bytes }
+        Boundary {
+            index: Index::new(index),
+            offset: Offset::new(offset),
+            position,
+            batch_bytes,
+            max_timestamp: UNKNOWN_TIMESTAMP,
+        }
     };
     let (fields, _) = rows.as_chunks();
     let mut rows: Vec<Boundary> = fields.as_chunks().0.iter().map(to_row).collect();
     let end = rows.pop()?;
+    rows.first_mut()?.max_timestamp = i64::MIN;
     Some((last_header, Extent { rows, end }))
 }

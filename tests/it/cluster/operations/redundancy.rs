@@ -1,6 +1,7 @@
-//! Coordinators and the metadata regain three replicas, and health warns until they have.
+//! Topics, coordinators and the metadata regain three replicas, and health warns until they have.
 
-use crate::cluster::moves::options_with_nodes;
+use crate::cluster::moves::{options_with_nodes, wait_for_moves};
+use crate::copies::site::Site;
 use crate::harness::cli::{ottla, ottla_json, output_of};
 use crate::harness::{Cluster, eventually};
 use serde_json::{Value, json};
@@ -27,6 +28,18 @@ async fn wait_for_warnings(cluster: &Cluster, expected: &[&str]) {
     .await;
 }
 
+/// Returns the number of replicas of a topic's first partition.
+async fn replica_count(cluster: &Cluster, topic: &str) -> Option<usize> {
+    Some(cluster.describe(topic).await?["partitions"][0]["replicas"].as_array()?.len())
+}
+
+async fn wait_for_three_replicas(cluster: &Cluster, topic: &str) {
+    eventually(&format!("{topic} has three replicas"), async || {
+        (replica_count(cluster, topic).await? == 3).then_some(())
+    })
+    .await;
+}
+
 /// Adds two brokers, then kills the first one and checks that the groups survive.
 async fn grow_and_kill_first_node(cluster: &mut Cluster) {
     cluster.join();
@@ -37,6 +50,7 @@ async fn grow_and_kill_first_node(cluster: &mut Cluster) {
     wait_for_warnings(cluster, &warnings).await;
     cluster.join();
     wait_for_warnings(cluster, &[]).await;
+    wait_for_three_replicas(cluster, "t").await;
     cluster.wait_until_healthy().await;
     cluster.kill(0);
     let last = cluster.nodes.len() - 1;
@@ -58,6 +72,43 @@ async fn a_cluster_that_grew_from_one_node_survives_its_loss() {
     create_topic_and_commit(&cluster).await;
     wait_for_warnings(&cluster, &[]).await;
     grow_and_kill_first_node(&mut cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_replication_factor_that_nobody_chose_grows_with_the_cluster() {
+    let mut cluster = Cluster::start(options_with_nodes(1)).await;
+    ottla_json(&cluster, 0, &["topic", "create", "chosen", "--replication-factor", "1"]).await;
+    ottla_json(&cluster, 0, &["topic", "create", "altered"]).await;
+    ottla_json(&cluster, 0, &["topic", "alter", "altered", "--replication-factor", "1"]).await;
+    ottla_json(&cluster, 0, &["topic", "create", "default", "-p", "1"]).await;
+    cluster.produce_until_accepted(0, "default", &[json!({ "value": "v" })]).await;
+    cluster.join();
+    cluster.join();
+    wait_for_three_replicas(&cluster, "default").await;
+
+    // The same plan would have moved the other topics.
+    cluster.wait_until_healthy().await;
+    wait_for_moves(&cluster, 0).await;
+    for topic in ["chosen", "altered"] {
+        assert_eq!(replica_count(&cluster, topic).await, Some(1), "{topic}");
+    }
+    cluster.kill(0);
+    assert_eq!(cluster.read_all(2, "default", 0).await[0].1, "v");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_export_carries_only_a_replication_factor_that_someone_chose() {
+    let (source, target) = Site::pair().await;
+    source.run_ok("topic create chosen -p 1 -r 1").await;
+    source.run_ok("topic create default -p 1").await;
+    let exported = source.run_ok("cluster export").await.result;
+    assert_eq!(exported["topics"]["chosen"]["replication_factor"], 1);
+    assert_eq!(exported["topics"]["default"]["replication_factor"], Value::Null);
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, exported.to_string()).unwrap();
+    target.run_ok(&format!("cluster apply {}", file.path().display())).await;
+    assert_eq!(target.run_ok("cluster export").await.result, exported);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -259,7 +259,7 @@ impl Topic {
     }
 
     async fn configure(&self, stage: &impl Stage, config: Value) {
-        call(stage, &self.line("PATCH", "/config"), config).await;
+        call(stage, &self.line("PATCH", "/config?accept_loss=true"), config).await;
     }
 
     async fn is_led_by(&self, stage: &impl Stage, node: u64) -> bool {
@@ -289,7 +289,12 @@ impl Topic {
     }
 
     async fn trim(&self, stage: &impl Stage, offset: u64) {
-        call(stage, &self.line("POST", "/partitions/0/trim"), json!({ "offset": offset })).await;
+        call(
+            stage,
+            &self.line("POST", "/partitions/0/trim?accept_loss=true"),
+            json!({ "offset": offset }),
+        )
+        .await;
     }
 
     async fn fill(&mut self, stage: &impl Stage) {

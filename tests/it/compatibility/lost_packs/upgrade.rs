@@ -41,7 +41,7 @@ async fn health_names_each_loss_until_the_manual_is_followed(engine: &'static st
         assert_eq!(read_keys(&deployment, topic).await, loss.keys);
 
         // This move would delete both intact replicas.
-        deployment.run_json(&format!("partition move {topic}-0 --to 3")).await;
+        deployment.run_json(&format!("partition move {topic}-0 --to 3 --yes")).await;
         eventually("the move reports the gap", async || {
             let moves = deployment.get("/v1/moves").await.to_string();
             moves.contains("broker 3: offsets 0 to").then_some(())
@@ -102,10 +102,11 @@ async fn accept_the_spread_loss(deployment: &Deployment, expected: &Expected) {
     assert!(count.contains("unknown"), "{description}");
 
     let too_far = (first + 1).to_string();
-    let refused = deployment.run(&["topic", "trim", SPREAD, "-p", "0", "--before", &too_far]).await;
+    let refused =
+        deployment.run(&["topic", "trim", SPREAD, "-p", "0", "--before", &too_far, "--yes"]).await;
     assert!(!refused.status.success(), "{refused:?}");
     assert!(format!("{refused:?}").contains(&format!("only before offset {first}")), "{refused:?}");
-    deployment.run_json(&format!("topic trim {SPREAD} -p 0 --before {first}")).await;
+    deployment.run_json(&format!("topic trim {SPREAD} -p 0 --before {first} --yes")).await;
     assert_eq!(read_keys(deployment, SPREAD).await, expected.spread.keys);
 }
 

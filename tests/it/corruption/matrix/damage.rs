@@ -79,18 +79,14 @@ pub async fn inflict(
     log: &Path,
 ) -> (Loss, Vec<Frame>) {
     // After a power cut, the last frames may be only in the journal.
-    let read_log = |node: &u64| {
-        let (disk, dir) = stage.disk(*node);
-        if case.file == File::Index {
-            // Indexes are not synced, so a power cut might leave none.
-            disk.sync_filesystem(&dir).unwrap();
-        }
-        files::segments(disk, &dir.join(log))
-    };
-    let logs: Vec<Vec<Segment>> = nodes.iter().map(read_log).collect();
+    let mut logs = read_logs(stage, case, nodes, log);
     let stop = case.stop(seed);
     for node in nodes.iter().filter(|_| stop != Stop::Running) {
         stage.stop(*node, stop).await;
+    }
+    if stop == Stop::Clean {
+        // A leader that stops hands over, and its successor appends an entry.
+        logs = read_logs(stage, case, nodes, log);
     }
     if case.file.is_object() {
         return (damage_object(stage, case, &mut StdRng::seed_from_u64(seed)), Vec::new());
@@ -122,6 +118,18 @@ pub async fn inflict(
         && (destroyed.len() == 1 || (case.harm, case.place) == (Harm::Zeroed, Place::Payload));
     let torn = if is_torn { destroyed.clone() } else { Vec::new() };
     (permitted_loss(case, stop, &destroyed, &logs[0]), torn)
+}
+
+fn read_logs(stage: &impl Stage, case: Case, nodes: &[u64], log: &Path) -> Vec<Vec<Segment>> {
+    let read_log = |node: &u64| {
+        let (disk, dir) = stage.disk(*node);
+        if case.file == File::Index {
+            // Indexes are not synced, so a power cut might leave none.
+            disk.sync_filesystem(&dir).unwrap();
+        }
+        files::segments(disk, &dir.join(log))
+    };
+    nodes.iter().map(read_log).collect()
 }
 
 fn permitted_loss(case: Case, stop: Stop, destroyed: &[Frame], log: &[Segment]) -> Loss {

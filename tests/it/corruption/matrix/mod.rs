@@ -85,7 +85,7 @@ impl<S: Stage> Trial<'_, S> {
         match self.case.subject {
             Subject::Compacted => {
                 let config = json!({ "cleanup.policy": "compact" });
-                stage.call(&format!("PATCH {TOPIC}/config"), config).await;
+                stage.call(&format!("PATCH {TOPIC}/config?accept_loss=true"), config).await;
                 let is_done =
                     |it: &Value| it["compaction_applied"]["compacted_below"].as_u64() > Some(0);
                 stage.poll(&format!("{PARTITION}/history"), is_done).await;

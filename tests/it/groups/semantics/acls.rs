@@ -130,7 +130,7 @@ async fn resets_and_deletions_omit_hidden_topics() {
         node.send_ok(&node.eve, "POST /v1/groups/g/reset", reset).await["offsets"].take()
     };
     assert_eq!(reset().await, json!([{"topic": "mine", "partition": 0, "from": 5, "to": 0}]));
-    node.send_ok(&node.eve, "DELETE /v1/groups/g/offsets", Value::Null).await;
+    node.send_ok(&node.eve, "DELETE /v1/groups/g/offsets?accept_loss=true", Value::Null).await;
     assert_eq!(reset().await, json!([]));
 
     let remaining = node.as_admin("GET /v1/groups/g/offsets", Value::Null).await["offsets"].take();

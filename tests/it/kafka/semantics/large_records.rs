@@ -47,7 +47,7 @@ async fn move_to(cluster: &Cluster, brokers: &str) {
     ottla_json(
         cluster,
         0,
-        &["partition", "move", "t-0", "--to", brokers, "--wait", "--timeout", "4m"],
+        &["partition", "move", "t-0", "--to", brokers, "--wait", "--timeout", "4m", "--yes"],
     )
     .await;
 }

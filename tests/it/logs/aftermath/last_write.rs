@@ -54,10 +54,10 @@ async fn the_partition_waits_for_the_only_copy_and_every_report_says_so() {
     assert!([reason, command, loses, "has no leader"].iter().all(|it| text.contains(it)), "{text}");
     let health = site.get("/v1/cluster/health").await;
     assert!(health["broken"][0].as_str().unwrap().ends_with(reason), "{health}");
-    site.run_ok("partition move t-0 --to 2").await;
+    site.run_ok("partition move t-0 --to 2 --yes").await;
     assert!(site.get("/v1/moves").await.to_string().contains(reason));
     site.run_ok("partition cancel t-0").await;
-    let refusal = site.run("topic discard t -p 0 --offset 2").await;
+    let refusal = site.run("topic discard t -p 0 --offset 2 --yes").await;
     assert!(refusal.stderr.contains("broker 3 does not respond"));
 
     site.cluster.start_node(2);
@@ -70,7 +70,8 @@ async fn the_partition_waits_for_the_only_copy_and_every_report_says_so() {
 async fn the_named_command_continues_with_the_named_loss() {
     let site = with_damaged_write().await;
     let advice = await_advice(&site).await;
-    site.run_ok(advice["command"].as_str().unwrap().strip_prefix("ottla ").unwrap()).await;
+    let command = advice["command"].as_str().unwrap().strip_prefix("ottla ").unwrap();
+    site.run_ok(&format!("{command} --yes")).await;
     produce(&site, 1).await;
     assert_eq!(offsets(&site).await, [0, 1, 3, 4]);
 }

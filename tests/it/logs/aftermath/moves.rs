@@ -49,7 +49,7 @@ async fn new_replicas_that_wait_at_damage_stop_no_write_and_can_be_cancelled() {
     .await;
     site.run_ok("partition move t-0 --to 1,2,3").await;
     produce(&site, 1).await;
-    site.run_ok("topic discard t -p 0 --offset 2").await;
+    site.run_ok("topic discard t -p 0 --offset 2 --yes").await;
     assert_moved(&site, &[0, 1, 4, 5, 6, 7, 8, 9, 10, 11]).await;
 }
 

@@ -60,7 +60,7 @@ async fn the_only_copy_of_an_acknowledged_record_is_kept_until_it_is_repaired() 
     cluster.wait_until_in_sync("other").await;
     assert!(!cluster.log_text(2).contains("conflicts with committed"), "{}", cluster.log_text(2));
 
-    run(&cluster, "partition move t-0 --to 1").await;
+    run(&cluster, "partition move t-0 --to 1 --yes").await;
     eventually("the move keeps the only copy", async || {
         let moves = cluster.get(0, "/v1/moves").await?.to_string();
         moves.contains("the replica on broker 3 differs").then_some(())

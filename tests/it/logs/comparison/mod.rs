@@ -49,7 +49,7 @@ async fn a_wrong_replica_is_found_and_kept_until_it_is_repaired(engine: &'static
             .then_some(())
     })
     .await;
-    run(&cluster, "topic trim trimmed -p 0 --before 6").await;
+    run(&cluster, "topic trim trimmed -p 0 --before 6 --yes").await;
     let line = "offsets 13 to 46: 34 records on brokers 1, 2; 0 records on broker 3";
     expect(&cluster, "t-0", 7, line).await;
     assert!(offsets_under_leader(&cluster, "t", false).await.into_iter().eq(0..RECORDS));
@@ -61,7 +61,7 @@ async fn a_wrong_replica_is_found_and_kept_until_it_is_repaired(engine: &'static
     })
     .await;
 
-    run(&cluster, "partition move t-0 --to 1").await;
+    run(&cluster, "partition move t-0 --to 1 --yes").await;
     eventually("the move keeps the only other version", async || {
         let moves = cluster.get(0, "/v1/moves").await?.to_string();
         moves.contains("the replica on broker 3 differs").then_some(())
@@ -71,7 +71,7 @@ async fn a_wrong_replica_is_found_and_kept_until_it_is_repaired(engine: &'static
 
     // Node 2 misses this entry, so only the wrong replica can succeed node 1.
     cluster.kill(1);
-    run(&cluster, "topic trim t -p 0 --before 1").await;
+    run(&cluster, "topic trim t -p 0 --before 1 --yes").await;
     cluster.kill(0);
     cluster.start_node(1);
     let records = cluster.read_all(2, "t", 0).await;

@@ -54,7 +54,7 @@ async fn a_planted_loss_of_packs_does_not_spread() {
     cluster.start_node_with(2, command);
     cluster.wait_until_healthy().await;
     create_filled(&cluster, "t").await;
-    run(&cluster, "partition move t-0 --to 1 --wait").await;
+    run(&cluster, "partition move t-0 --to 1 --wait --yes").await;
     // The index of the packs must arrive several requests after the first pack.
     for key in 0..5 {
         let record = json!({ "key": format!("large-{key}"), "value": "v".repeat(400_000) });

@@ -3,7 +3,7 @@
 mod records;
 mod state;
 
-use crate::copies::site::Site;
+use crate::copies::site::{CommandOutput, Site};
 use crate::harness::eventually;
 use crate::tiering::files_in;
 use serde_json::Value;
@@ -128,6 +128,11 @@ pub async fn await_loss(site: &Site, offset: u64, subject: &str) -> String {
     let has_both_ends = !message.contains("offsets from") && !message.contains("entries before");
     assert_eq!(message.contains(&named), has_both_ends, "{body}");
     message.split_once("`ottla ").unwrap().1.trim_end_matches('`').to_owned()
+}
+
+/// Waits for a loss as [`await_loss`] does, and confirms the command that gives it up.
+pub async fn discard_loss(site: &Site, offset: u64, subject: &str) -> CommandOutput {
+    site.run_ok(&format!("{} --yes", await_loss(site, offset, subject).await)).await
 }
 
 /// Returns a node that has lost offsets 2 and 3 of `t-0`.

@@ -1,6 +1,8 @@
 //! Lost records.
 
-use super::{TAG, await_loss, damage, data_at, frames, offsets, produce, receive, seal, start};
+use super::{
+    TAG, await_loss, damage, data_at, discard_loss, frames, offsets, produce, receive, seal, start,
+};
 use crate::copies::site::{COMPACTED, Site, backup_dir};
 use crate::harness::cli::run_on_node;
 use crate::harness::eventually;
@@ -40,10 +42,10 @@ async fn every_reader_stops_at_lost_offsets_until_they_are_discarded() {
     target.run_ok(&format!("backup restore {backups} --snapshot {name} --allow-incomplete")).await;
     assert_eq!(offsets(&target).await, intact);
 
-    site.run_failing("topic discard t -p 0 --offset 4 --force", 5, "is not damaged").await;
-    let result = site.run_ok(&discard).await.result;
+    site.run_failing("topic discard t -p 0 --offset 4 --force --yes", 5, "is not damaged").await;
+    let result = site.run_ok(&format!("{discard} --yes")).await.result;
     assert_eq!(result["offsets"], json!([{"first_offset": 2, "last_offset": 3}]));
-    assert_eq!(site.run_ok(&discard).await.result, result);
+    assert_eq!(site.run_ok(&format!("{discard} --yes")).await.result, result);
     assert_eq!(offsets(&site).await, intact);
     assert_eq!(receive(&site, 2).await, [4, 5]);
     assert_eq!(site.get("/v1/queues/q").await["counts"]["expired_total"], 2);
@@ -59,7 +61,7 @@ async fn a_replica_waits_at_a_lost_batch_that_it_has_not_applied() {
     damage(&mut site, |frames| data_at(frames, 2).damage_payload()).await;
     let discard = await_loss(&site, 4, "offsets 2 to 3").await;
     assert!(!site.try_produce("t").await.is_success());
-    site.run_ok(&discard).await;
+    site.run_ok(&format!("{discard} --yes")).await;
     assert!(site.try_produce("t").await.is_success());
     assert_eq!(offsets(&site).await, [0, 1, 4, 5, 6]);
 }
@@ -74,7 +76,7 @@ async fn a_lost_trim_brings_back_no_record_without_consent() {
         frames.iter().find(|it| it.kind == EntryKind::Trim as u8).unwrap().damage_payload();
     })
     .await;
-    let result = site.run_ok(&await_loss(&site, 0, "entries before offset 4").await).await;
+    let result = discard_loss(&site, 0, "entries before offset 4").await;
     assert!(result.stderr.contains("its start has not moved back"), "{result:?}");
 }
 
@@ -85,7 +87,7 @@ async fn a_plain_topic_continues_without_its_last_segment() {
     seal(&site).await;
     produce(&site, 2).await;
     damage(&mut site, |frames| std::fs::remove_file(&data_at(frames, 4).path).unwrap()).await;
-    site.run_ok(&await_loss(&site, 3, "offsets 3 to 7").await).await;
+    discard_loss(&site, 3, "offsets 3 to 7").await;
     produce(&site, 1).await;
     assert_eq!(offsets(&site).await, [0, 1, 2, 8, 9]);
 }
@@ -99,7 +101,7 @@ async fn no_offset_of_a_lost_tail_is_reused() {
     let frames = frames(&site, 0);
     data_at(&frames, 2).file().set_len(data_at(&frames, 2).at as u64 + 70).unwrap();
     site.cluster.start_node(0);
-    let result = site.run_ok(&await_loss(&site, 0, "offsets from 2 on").await).await;
+    let result = discard_loss(&site, 0, "offsets from 2 on").await;
     assert!(result.stderr.contains("gets offset 100000004"), "{result:?}");
     produce(&site, 1).await;
     assert_eq!(offsets(&site).await, [0, 1, 100_000_004, 100_000_005]);
@@ -112,7 +114,7 @@ async fn a_lost_index_of_packs_is_rebuilt_and_a_lost_pack_is_named_by_its_offset
         produce(&site, 1).await;
         seal(&site).await;
         site.produce("t", 0, "filler=small").await;
-        site.run_ok(&format!("topic alter t {COMPACTED}")).await;
+        site.run_ok(&format!("topic alter t {COMPACTED} --yes")).await;
         site.wait_for_compaction("t", 0).await;
         eventually("only a pack has the first records", async || {
             frames(&site, 0).first().filter(|it| it.offset > 0).map(drop)
@@ -131,7 +133,7 @@ async fn a_lost_index_of_packs_is_rebuilt_and_a_lost_pack_is_named_by_its_offset
         })
         .await;
         let subject = if is_index { "entries before" } else { "offsets 0 to" };
-        let result = site.run_ok(&await_loss(&site, 0, subject).await).await.result;
+        let result = discard_loss(&site, 0, subject).await.result;
         assert_eq!(result["offsets"] == json!([]), is_index, "{result}");
         expected.retain(|offset| is_index || Some(*offset) > result["last_offset"].as_u64());
         assert_eq!(offsets(&site).await, expected);
@@ -147,10 +149,12 @@ async fn a_discard_waits_for_a_stopped_replica_and_then_repairs_all_of_them() {
     damage(&mut site, |frames| data_at(frames, 2).damage_payload()).await;
     let discard = await_loss(&site, 2, "offsets 2 to 3").await;
     site.cluster.terminate(2).await;
-    site.run_failing(&discard, 5, "force the discard").await;
+    site.run_failing(&format!("{discard} --yes"), 5, "force the discard").await;
     site.cluster.start_node(2);
-    eventually("all replicas respond", async || (site.run(&discard).await.code == 0).then_some(()))
-        .await;
+    eventually("all replicas respond", async || {
+        (site.run(&format!("{discard} --yes")).await.code == 0).then_some(())
+    })
+    .await;
     site.cluster.wait_until_healthy().await;
     assert_eq!(offsets(&site).await, [0, 1, 4, 5, 6, 7]);
     site.run_ok("cluster compare --topic t").await;
@@ -177,5 +181,5 @@ async fn a_follower_serves_the_records_of_a_damaged_leader_while_repair_is_off()
         (topic["partitions"][0]["in_sync"].as_array()?.len() == 3).then_some(())
     })
     .await;
-    site.run_failing("topic discard t -p 0 --offset 2 --force", 5, "is not damaged").await;
+    site.run_failing("topic discard t -p 0 --offset 2 --force --yes", 5, "is not damaged").await;
 }

@@ -1,6 +1,8 @@
 //! Lost entries on which the state of a partition depends.
 
-use super::{Frame, TAG, await_loss, damage, data_at, offsets, produce, receive, seal, start};
+use super::{
+    Frame, TAG, await_loss, damage, data_at, discard_loss, offsets, produce, receive, seal, start,
+};
 use crate::copies::site::{Site, backup_dir};
 use crate::harness::eventually;
 use crate::kafka::transactions::session::{COMMITTED, Session};
@@ -48,11 +50,11 @@ async fn a_lost_marker_is_restored_if_its_outcome_is_known_and_aborts_only_with_
     })
     .await;
     for subject in ["offsets 1 to 1", "offsets 3 to 3"] {
-        site.run_ok(&await_loss(&site, 0, subject).await).await;
+        discard_loss(&site, 0, subject).await;
     }
     let discard = await_loss(&site, 0, "offsets 5 to 5").await;
-    site.run_failing(&discard, 5, "offsets 4 to 4 is unknown").await;
-    let forced = site.run_ok(&format!("{discard} --force")).await;
+    site.run_failing(&format!("{discard} --yes"), 5, "offsets 4 to 4 is unknown").await;
+    let forced = site.run_ok(&format!("{discard} --force --yes")).await;
     assert!(forced.stderr.contains("offsets 4 to 4 is unknown"), "{forced:?}");
     assert_committed(&site, &[0, 6]).await;
 }
@@ -77,7 +79,7 @@ async fn the_stand_in_of_an_abort_marker_does_not_end_the_next_transaction() {
         frames.iter().skip_while(|it| !it.is_data_at(1)).take(3).for_each(Frame::destroy);
     })
     .await;
-    site.run_ok(&await_loss(&site, 1, "offsets 1 to 2").await).await;
+    discard_loss(&site, 1, "offsets 1 to 2").await;
     assert_committed(&site, &[6]).await;
 }
 
@@ -93,12 +95,12 @@ async fn a_new_replica_gets_the_state_that_the_lost_entries_had_produced() {
         frames.iter().skip_while(|it| !it.is_data_at(1)).take(2).for_each(Frame::destroy);
     })
     .await;
-    site.run_ok(&await_loss(&site, 1, "offsets 1 to 1").await).await;
+    discard_loss(&site, 1, "offsets 1 to 1").await;
     assert_committed(&site, &[0, 4]).await;
 
     site.cluster.join();
     site.cluster.wait_until_healthy().await;
-    site.run_ok("partition move t-0 --to 2 --wait").await;
+    site.run_ok("partition move t-0 --to 2 --wait --yes").await;
     assert_committed(&site, &[0, 4]).await;
     assert_eq!(receive(&site, 1).await, [4]);
 }
@@ -116,7 +118,7 @@ async fn a_lost_queue_update_delivers_its_jobs_again() {
         commands(frames).filter(|it| it.offset == 4).for_each(Frame::damage_payload);
     })
     .await;
-    let result = site.run_ok(&await_loss(&site, 0, "entries before offset 4").await).await;
+    let result = discard_loss(&site, 0, "entries before offset 4").await;
     assert!(result.stderr.contains("deliver later jobs again"), "{result:?}");
     assert_eq!(receive(&site, 10).await, [2, 3, 4, 5, 6, 7], "a job has vanished");
 }
@@ -127,7 +129,7 @@ async fn a_log_continues_without_its_first_membership() {
     produce(&site, 2).await;
     damage(&mut site, |frames| frames.iter().filter(|it| it.offset == 0).for_each(Frame::destroy))
         .await;
-    site.run_ok(&await_loss(&site, 0, "offsets 0 to 1").await).await;
+    discard_loss(&site, 0, "offsets 0 to 1").await;
     produce(&site, 1).await;
     assert_eq!(offsets(&site).await, [2, 3, 4, 5]);
 }
@@ -147,7 +149,7 @@ async fn evicted_records_outlast_the_loss_of_the_commands_that_listed_them() {
     })
     .await;
     damage(&mut site, |frames| commands(frames).for_each(Frame::destroy)).await;
-    site.run_ok(&await_loss(&site, 0, "entries before offset 4").await).await;
+    discard_loss(&site, 0, "entries before offset 4").await;
     assert_eq!(offsets(&site).await, [0, 1, 2, 3]);
     site.cluster.wait_until_healthy().await;
 }

@@ -6,6 +6,7 @@ mod certificates;
 mod disks;
 mod event_source;
 mod mismatches;
+mod moments;
 pub mod node;
 pub mod provider;
 mod queues;

@@ -88,7 +88,7 @@ async fn receives_count_toward_the_fetch_quota_and_only_administration_is_audite
         ("receive", json!({}), 429),
         ("ack", json!({"receipts": []}), 200),
         ("redrive", json!({}), 200),
-        ("reset", json!({"to": "latest"}), 200),
+        ("reset?accept_loss=true", json!({"to": "latest"}), 200),
     ] {
         let response = node.send(&bob, &format!("POST /v1/queues/q/{action}"), body).await;
         assert_eq!(response.status(), status, "{action}");

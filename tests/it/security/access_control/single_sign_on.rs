@@ -7,6 +7,8 @@ use protocol::kafka::ErrorCode;
 use serde_json::json;
 
 const SERVICE_ACCOUNT: &str = "system:serviceaccount:shop:api";
+/// Gives subjects the names of local users.
+const NO_PREFIX: &str = "--oidc-user-prefix=";
 
 async fn start_with_provider(flags: &[&str]) -> (Provider, Node) {
     let provider = Provider::start().await;
@@ -16,7 +18,7 @@ async fn start_with_provider(flags: &[&str]) -> (Provider, Node) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_subject_is_an_administrator_only_by_an_explicit_grant() {
-    let (provider, node) = start_with_provider(&["--oidc-admin", "ops"]).await;
+    let (provider, node) = start_with_provider(&["--oidc-admin=ops", NO_PREFIX]).await;
     node.run("user alter admin --roles auditor").await;
     node.run("acl allow role:auditor describe --cluster").await;
     for (subject, status, error) in
@@ -32,7 +34,7 @@ async fn a_subject_is_an_administrator_only_by_an_explicit_grant() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_prefix_keeps_subjects_apart_from_local_users() {
-    let (provider, node) = start_with_provider(&["--oidc-user-prefix", "sso:"]).await;
+    let (provider, node) = start_with_provider(&[]).await;
     node.run("acl allow alice read --topic t").await;
     let alice = node.with_token(&provider.token("alice", 600));
     assert_eq!(node.status(&alice, RECORDS).await, 403);
@@ -41,8 +43,39 @@ async fn a_prefix_keeps_subjects_apart_from_local_users() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_default_prefix_lifts_no_restriction_of_the_name_without_it() {
+    let (provider, node) = start_with_provider(&["--oidc-admin=sso:ops"]).await;
+    node.run("acl allow * read --topic t").await;
+    for (command, subject, status) in [
+        ("acl allow al write --topic t", "al", 200),
+        ("acl deny al read --topic t", "al", 401),
+        ("acl allow sso:al write --topic t", "al", 401),
+        ("acl deny sso:al read --topic t", "al", 403),
+        ("user create bo --no-password --roles guest", "bo", 200),
+        ("acl deny role:guest read --topic t", "bo", 401),
+        ("user create sso:bo --no-password --roles guest", "bo", 403),
+        ("user create cy --no-password", "cy", 200),
+        ("user delete cy", "cy", 401),
+        ("acl allow sso:cy write --topic t", "cy", 200),
+        ("acl deny ops read --topic t", "ops", 200),
+    ] {
+        node.run(command).await;
+        let client = node.with_token(&provider.token(subject, 600));
+        assert_eq!(node.status(&client, RECORDS).await, status, "{command}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_chosen_prefix_also_keeps_the_restrictions_of_local_users_apart() {
+    let (provider, node) = start_with_provider(&["--oidc-user-prefix=sso:"]).await;
+    node.run("acl deny alice read --topic t").await;
+    node.run("acl allow sso:alice read --topic t").await;
+    assert_eq!(node.status(&node.with_token(&provider.token("alice", 600)), RECORDS).await, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn kubernetes_and_keycloak_subjects_have_acls_roles_and_quotas() {
-    let (provider, node) = start_with_provider(&[]).await;
+    let (provider, node) = start_with_provider(&[NO_PREFIX]).await;
     let keycloak = "f:8c1e77aa:alice";
     node.run(&format!("acl allow {SERVICE_ACCOUNT} all --topic t")).await;
     node.run(&format!("user create {keycloak} --no-password --roles support")).await;
@@ -90,7 +123,7 @@ async fn logins_are_retriable_while_the_provider_is_unavailable() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expired_session_may_only_reauthenticate() {
     let (provider, node) = start_with_provider(&[]).await;
-    node.run("acl allow bob read --topic t").await;
+    node.run("acl allow sso:bob read --topic t").await;
     let mut renewing = node.kafka(None).await;
     let mut expired = node.kafka(None).await;
     for connection in [&mut renewing, &mut expired] {

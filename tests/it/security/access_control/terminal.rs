@@ -78,20 +78,20 @@ async fn the_server_log_and_the_audit_log_escape_client_supplied_text() {
         let flags =
             ["--log-format", format, "--audit-file", &audit, "--oidc-issuer", &provider.address];
         let node = Node::start(&flags).await;
-        node.run(&format!("acl allow {subject} read --topic t")).await;
+        node.run(&format!("acl allow sso:{subject} read --topic t")).await;
         let token = provider.token(subject, 600);
         let mut kafka = node.kafka(None).await;
         assert_eq!(log_in_bearer(&mut kafka, &token).await.error_code, 0);
         let topic_names = vec![HOSTILE.to_owned()];
         kafka.call(1, &api::delete_topics::Request { topic_names, ..Default::default() }).await;
-        node.run(&format!("user delete {subject}")).await;
+        node.run(&format!("user delete sso:{subject}")).await;
         assert_eq!(node.status(&node.with_token(&token), "/v1/topics").await, 401);
         let audit = eventually("the audit log has the topic", async || {
             std::fs::read_to_string(&audit).ok().filter(|lines| lines.contains("forged"))
         });
         let audit = audit.await;
         let log = node.cluster.log_text(0);
-        assert!(log.contains("rejected a token: user eve"), "{log}");
+        assert!(log.contains("rejected a token: user sso:eve"), "{log}");
         assert_harmless(&(audit + &log));
     }
 }

@@ -144,7 +144,7 @@ async fn a_revocation_ends_a_ticket_and_its_stream() {
         ("cy", node.with_token(token.as_str().unwrap()), "token delete cy web", 401),
         ("di", certified("di"), "user delete di", 401),
         ("ed", certified("ed"), revoke.as_str(), 401),
-        ("flo", node.with_token(&provider.token("flo", 3600)), "user delete flo", 401),
+        ("sso:flo", node.with_token(&provider.token("flo", 3600)), "user delete sso:flo", 401),
         ("gus", node.add_user("gus").await, "acl deny gus read --topic t", 403),
     ] {
         node.run(&format!("acl allow {user} read --topic t")).await;
@@ -163,7 +163,7 @@ async fn a_revocation_ends_a_ticket_and_its_stream() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ticket_has_neither_more_rights_nor_more_time_than_its_issuer() {
     let provider = Provider::start().await;
-    let node = Node::start(&["--oidc-issuer", &provider.address]).await;
+    let node = Node::start(&["--oidc-issuer", &provider.address, "--oidc-user-prefix="]).await;
     // A subject inherits nothing from the local administrator of its name.
     let subject = node.cluster.http_as(0, &node.with_token(&provider.token("admin", 3600)));
     node.run("acl allow admin read --group g").await;

@@ -11,6 +11,7 @@ use crate::text::{Size, pluralize};
 use crate::transfer::cluster_state::{ClusterStateKind, ClusterWideState};
 use crate::transfer::cut::{self, PartitionCut};
 use crate::transfer::log::{ClusterLog, Log, RemoteLog};
+use crate::transfer::moment::Moment;
 use crate::transfer::offsets::{self, Offsets};
 use crate::transfer::queues::ClusterQueues;
 use crate::transfer::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster, is_deleted};
@@ -34,6 +35,12 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_mins(1);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum number of earlier snapshots that are searched for files to reuse.
 const PREVIOUS_SNAPSHOTS_MAX: usize = 16;
+
+/// How long a backup tries to take a moment that covers all its partitions.
+const MOMENT_TIMEOUT: Duration = Duration::from_secs(10);
+const MOMENT_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The maximum number of moments that a backup tries, if compaction passes them.
+const PASSES_MAX: usize = 3;
 
 /// What a backup contains, and how it treats earlier ones.
 #[derive(Debug)]
@@ -63,6 +70,9 @@ pub struct BackupSummary {
     pub bytes_written: u64,
     /// The backups that `--keep` removed.
     pub removed: Vec<String>,
+    /// The time of its moment, in RFC 3339 format.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub moment: Option<String>,
 }
 
 /// A backup that is being written.
@@ -86,23 +96,52 @@ pub async fn create(
     let cluster = RemoteCluster::connect(client).await?;
     let names = Snapshot::names(storage).await?;
     let mut previous = previous_topics(storage, &names, cluster.cluster_id(), reporter).await?;
-    let existing = if options.full { Listing::new() } else { storage.list(RECORDS_DIR).await? };
     if options.full {
         previous.clear();
     }
-    let mut backup = Backup::plan(options, &cluster, storage, previous, reporter).await?;
-    if options.topics.is_some() {
-        for omission in Box::pin(revoked::find(&cluster, storage, &names, &backup.snapshot)).await?
-        {
-            backup.omit(ErrorKind::Other, omission);
+    let (mut begun, mut bytes_written, mut passes) = (None, 0, 0);
+    let (mut backup, mut result) = loop {
+        let is_fresh = options.full && passes == 0;
+        let existing = if is_fresh { Listing::new() } else { storage.list(RECORDS_DIR).await? };
+        let mut backup =
+            Box::pin(Backup::plan(options, &cluster, storage, previous, reporter)).await?;
+        if options.topics.is_some() {
+            let revoked = Box::pin(revoked::find(&cluster, storage, &names, &backup.snapshot));
+            for omission in revoked.await? {
+                backup.omit(ErrorKind::Other, omission);
+            }
         }
-    }
-    let mut first = backup.current_snapshot();
-    first.reserve_name(storage, names.last().map(String::as_str)).await?;
-    backup.snapshot.begun = first.begun;
-
-    let writer = BackupWriter::new(storage, &existing, reporter);
-    let mut result = backup.save(&writer, reporter).await;
+        if begun.is_none() {
+            let mut first = backup.current_snapshot();
+            first.reserve_name(storage, names.last().map(String::as_str)).await?;
+            begun = Some(first.begun);
+        }
+        backup.snapshot.begun = begun.clone().unwrap_or_default();
+        let writer = BackupWriter::new(storage, &existing, reporter);
+        let result = backup.save(&writer, reporter).await;
+        bytes_written += writer.bytes_written();
+        passes += 1;
+        let mut jobs = backup.topics.values().flat_map(|(_, jobs)| jobs);
+        let overrun = jobs.find(|job| job.has_overrun()).map(|job| job.log.name());
+        match overrun.filter(|_| result.is_ok()) {
+            // The next pass reuses the files of this one, so it is shorter.
+            Some(_) if passes < PASSES_MAX => {
+                let topics = backup.current_snapshot().topics.into_values();
+                previous = topics.filter(|it| !it.is_in_location).map(|it| (it.id, it)).collect();
+                continue;
+            }
+            Some(name) => {
+                backup.snapshot.moment_ms = None;
+                let reason = "compaction keeps passing the backup; raise min.compaction.lag.ms";
+                backup.omit(
+                    ErrorKind::Unavailable,
+                    format!("whole transactions in {name}: {reason}"),
+                );
+            }
+            None => {}
+        }
+        break (backup, result);
+    };
     if result.is_ok() {
         Box::pin(backup.check_registry(&cluster, options)).await;
         result = Box::pin(backup.check_transactions(&cluster, reporter)).await;
@@ -136,8 +175,8 @@ pub async fn create(
     };
     let topics = snapshot.topics.len();
     let bytes = snapshot.bytes();
-    let bytes_written = writer.bytes_written();
-    Ok(BackupSummary { snapshot: snapshot.name(), topics, bytes, bytes_written, removed })
+    let moment = snapshot.moment_ms.map(crate::transfer::moment::format_time);
+    Ok(BackupSummary { snapshot: snapshot.name(), topics, bytes, bytes_written, removed, moment })
 }
 
 /// Returns the newest saved state of each topic, by id, going back to the last complete backup of
@@ -204,13 +243,6 @@ impl<'a> Backup<'a> {
             backup.snapshot.credentials =
                 Some(ClusterWideState::read(cluster, &[ClusterStateKind::Users]).await?.users);
         }
-        // Read the committed offsets before the high watermarks, so that no group's offset is past
-        // the end of the backup.
-        let committed = offsets::read(cluster).await.unwrap_or_else(|failure| {
-            backup
-                .omit(failure.kind, format!("the offsets of consumer groups: {}", failure.message));
-            Offsets::default()
-        });
         let queues = Box::pin(ClusterQueues::read(cluster)).await.unwrap_or_else(|failure| {
             backup.omit(failure.kind, format!("the queues: {}", failure.message));
             ClusterQueues::default()
@@ -223,6 +255,19 @@ impl<'a> Backup<'a> {
                 Err(failure) => backup.omit(failure.kind, failure.message),
             }
         }
+        // The progress of queues and groups is read before the high watermarks, so that none is
+        // past the end of the backup.
+        let mut moment =
+            take_moment(cluster, &|name| is_selected(name) || name == registry::TOPIC).await;
+        backup.snapshot.moment_ms = moment.as_ref().map(|moment| moment.taken_at_ms);
+        let committed = match &mut moment {
+            Some(moment) => std::mem::take(&mut moment.offsets),
+            None => offsets::read(cluster).await.unwrap_or_else(|failure| {
+                let omission = format!("the offsets of consumer groups: {}", failure.message);
+                backup.omit(failure.kind, omission);
+                Offsets::default()
+            }),
+        };
         let mut inventory = cluster.inventory().await?;
         // A selection drops the registry if the user cannot read the setting that marks it.
         let sees_registry =
@@ -257,12 +302,12 @@ impl<'a> Backup<'a> {
             let topic = SourceTopic::from_inventory(cluster.cluster_id(), topic)?;
             let uploads = topic.settings().tier_policy().is_some_and(|policy| policy.uploads);
             if options.without_tiered_records && uploads {
-                backup.add_tiered_topic(cluster, &topic).await;
+                backup.add_tiered_topic(cluster, &topic, moment.as_ref()).await;
                 continue;
             }
             let saved =
                 previous.remove(&topic.id).map(|topic| topic.partitions).unwrap_or_default();
-            let jobs = partition_jobs(cluster, &topic, saved, may_lack_schemas);
+            let jobs = partition_jobs(cluster, &topic, moment.as_ref(), saved, may_lack_schemas);
             backup.topics.insert(topic.name.to_string(), (topic.id, jobs));
         }
         Ok(backup)
@@ -270,11 +315,17 @@ impl<'a> Backup<'a> {
 
     /// Records a topic without its records, but with the offsets below which the output lies that
     /// transactions have committed with the saved group offsets.
-    async fn add_tiered_topic(&mut self, cluster: &RemoteCluster, topic: &SourceTopic) {
+    async fn add_tiered_topic(
+        &mut self,
+        cluster: &RemoteCluster,
+        topic: &SourceTopic,
+        moment: Option<&Moment>,
+    ) {
         let reads = stream::iter(RemoteLog::all(cluster, topic))
             .map(|log| async move { (log.name(), log.history_with_decisions().await) });
         let mut partitions = Vec::new();
-        for (name, history) in reads.buffered(CONCURRENT_REQUESTS_MAX).collect::<Vec<_>>().await {
+        let reads = reads.buffered(CONCURRENT_REQUESTS_MAX).collect::<Vec<_>>().await;
+        for (number, (name, history)) in (0..).zip(reads) {
             let history = history.unwrap_or_else(|failure| {
                 self.omit(failure.kind, format!("{name}: {}", failure.message));
                 None
@@ -282,6 +333,9 @@ impl<'a> Backup<'a> {
             partitions.push(history.map_or_else(SavedPartition::default, |history| {
                 let next = history.ends.high_watermark;
                 let commits_end = history.transactions.as_ref().map_or(next, |it| it.commits_end);
+                let at_moment = moment.map(|moment| moment.ends(topic.id, number));
+                let (next, commits_end) =
+                    at_moment.map_or((next, commits_end), |it| (it.high_watermark, it.commits_end));
                 SavedPartition {
                     log_start: history.ends.log_start_offset,
                     next,
@@ -350,13 +404,17 @@ impl<'a> Backup<'a> {
         self.omit(ErrorKind::Unavailable, format!("topic {}: {reason}", registry::TOPIC));
     }
 
-    /// Reports what open transactions keep out of the backup, and replaces the group offsets that
-    /// may be ahead of it.
+    /// For a backup without a moment, reports what open transactions keep out of it, and replaces
+    /// the group offsets that may be ahead of it.
     async fn check_transactions(
         &mut self,
         cluster: &RemoteCluster,
         reporter: &dyn Reporter,
     ) -> Result<(), Error> {
+        if self.snapshot.moment_ms.is_some() {
+            self.snapshot.replaced_offsets = self.omission_kind.is_none().then(Default::default);
+            return Ok(());
+        }
         let jobs = self.topics.values().flat_map(|(_, jobs)| jobs);
         let cuts = jobs.filter(|job| job.saved.lock().is_complete).map(|job| {
             let saved = job.saved.lock();
@@ -370,6 +428,12 @@ impl<'a> Backup<'a> {
                 return Ok(());
             }
         };
+        let is_whole = report.caveats.is_empty() && report.left_out.is_empty();
+        if cluster.has_moments() && !is_whole && self.omission_kind.is_none() {
+            let omission = "whole transactions: the cluster could not take a moment";
+            self.omission_kind = Some(ErrorKind::Unavailable);
+            self.snapshot.omit(omission.to_owned());
+        }
         let lacking = report.lacking_output.iter().map(|cut| {
             let (topic, partition) = cut.source.topic_partition();
             LackingPartition {
@@ -476,24 +540,44 @@ impl<'a> Backup<'a> {
     }
 }
 
+/// Takes a moment that has the ends of all selected partitions, if the cluster can.
+async fn take_moment(
+    cluster: &RemoteCluster,
+    is_selected: &(dyn Fn(&str) -> bool + Sync),
+) -> Option<Moment> {
+    let deadline = tokio::time::Instant::now() + MOMENT_TIMEOUT.min(cluster.client().timeout());
+    while cluster.has_moments() && tokio::time::Instant::now() < deadline {
+        match Moment::take(cluster).await {
+            Ok(moment) if moment.first_missing(is_selected).is_none() => return Some(moment),
+            Err(failure) if failure.kind != ErrorKind::Unavailable => break,
+            Ok(_) | Err(_) => tokio::time::sleep(MOMENT_RETRY_DELAY).await,
+        }
+    }
+    None
+}
+
 /// Returns one job for each partition of a topic, starting from the partition's state in an earlier
 /// backup.
 fn partition_jobs<'a>(
     cluster: &'a RemoteCluster,
     topic: &SourceTopic,
+    moment: Option<&Moment>,
     saved: Vec<SavedPartition>,
     may_lack_schemas: bool,
 ) -> Vec<PartitionSaveJob<'a>> {
     let mut saved = saved.into_iter();
     let partitions = (0..).zip(RemoteLog::all(cluster, topic)).zip(&topic.partitions);
+    // The registry is saved last and up to its end at that time, so that it covers all saved
+    // records.
+    let is_registry = topic.name.as_str() == registry::TOPIC;
+    let at_moment = |number| Some(moment.filter(|_| !is_registry)?.ends(topic.id, number));
     let jobs = partitions.map(|((number, log), ends)| PartitionSaveJob {
         log,
         directory: snapshot::directory(topic.name.as_str(), topic.id, number),
-        // The registry is saved last and up to its end at that time, so that it covers all saved
-        // records.
-        target_end: ends
-            .filter(|_| topic.name.as_str() != registry::TOPIC)
-            .map(|ends| ends.high_watermark),
+        target_end: at_moment(number)
+            .map(|ends| ends.high_watermark)
+            .or(ends.filter(|_| !is_registry).map(|ends| ends.high_watermark)),
+        moment: at_moment(number),
         created_at: tokio::time::Instant::now(),
         is_compacted_only: topic.settings().is_compacted_only(),
         may_lack_schemas,

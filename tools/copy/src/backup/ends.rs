@@ -1,13 +1,14 @@
 //! Chooses the offset at which a restore ends each partition, so that it shows only whole
 //! transactions.
 //!
-//! The limit is the end of the backup, or the first record at or after `--until`. The first row
-//! that applies decides:
+//! The limit is the end of the backup, or the first record at or after `--until`. In a tier
+//! location, it is the first commit marker after the moment. The first row that applies decides:
 //!
 //! | at the limit | the partition ends |
 //! |---|---|
 //! | no transaction is unfinished | at the limit |
-//! | a long chain of transactions overlaps, and the target can abort them | at the limit, without the unfinished ones |
+//! | it is the backup's moment, and only unfinished transactions follow their start | at that start |
+//! | it is the backup's moment, or a long chain of transactions overlaps | at the limit, without the unfinished ones |
 //! | otherwise | before the chain of overlapping transactions |
 
 use super::gap::Gap;
@@ -19,6 +20,7 @@ use crate::report::Reporter;
 use crate::text::{first_names, pluralize};
 use crate::transfer::cut::{describe_split, describe_unmarked};
 use crate::transfer::log::Log;
+use crate::transfer::plan::TopicPlan;
 use crate::transfer::schemas::NamedSchemas;
 use crate::transfer::source::SourceTopic;
 use planted::planted;
@@ -34,8 +36,13 @@ const LISTED_MAX: usize = 20;
 pub(super) struct Ends {
     /// The warnings for the plan.
     pub(super) lines: Vec<String>,
+    /// The warnings about aborted transactions, by the name of the partition. Whether they apply
+    /// depends on the target; see [`abort_warnings`].
+    pub(super) aborts: BTreeMap<String, String>,
     /// The partitions that lack committed transactions which the offsets of the backup rely on.
     pub(super) lacking: Vec<LackingPartition>,
+    /// The partitions that leave out a transaction of which another may have a part.
+    pub(super) split: Vec<String>,
     pub(super) stored: Vec<StoredEnd>,
     /// The schemas that the records from a tier location name.
     pub(super) schemas: NamedSchemas,
@@ -76,6 +83,10 @@ impl StoredEnd {
 struct Scan {
     /// The offset of the first record at or after `--until`, once it is found.
     limit: Option<u64>,
+    /// The end of the partition at the backup's moment, if the files go on after it.
+    moment_end: Option<u64>,
+    /// The first commit marker after that, if it precedes the limit.
+    later_commit: Option<u64>,
     /// The transactions that are unfinished at the limit.
     spans: TransactionSpans,
     /// The epoch of each producer's last transaction that ends before the limit, and that is
@@ -93,10 +104,21 @@ struct Scan {
 }
 
 impl Scan {
+    /// Returns whether `--until` has cut the partition.
+    fn is_cut_by_time(&self) -> bool {
+        self.limit != self.later_commit
+    }
+
     fn follow(&mut self, file: FileCheckResult) {
         self.limit = self.limit.or(file.cutoff);
         for batch in file.transactions {
             let TransactionBatch { offset, producer_id, epoch, .. } = batch;
+            if batch.is_marker
+                && self.moment_end.is_some_and(|end| offset >= end)
+                && self.limit.is_none_or(|limit| offset < limit)
+            {
+                (self.later_commit, self.limit) = (Some(offset), Some(offset));
+            }
             self.began_earlier.entry(producer_id).or_insert(!batch.is_first && !batch.is_marker);
             if self.limit.is_some_and(|limit| offset >= limit) {
                 if !batch.is_marker {
@@ -138,6 +160,7 @@ impl Scan {
 pub(super) async fn choose(
     sources: &mut [(SourceTopic, Vec<SavedLog<'_>>)],
     until: Option<i64>,
+    has_moment: bool,
     reporter: &dyn Reporter,
 ) -> Result<Ends, Error> {
     let mut ends = Ends::default();
@@ -148,7 +171,12 @@ pub(super) async fn choose(
     for (topic, logs) in sources.iter_mut() {
         for ((number, log), scan) in (0..).zip(logs.iter_mut()).zip(remaining.by_ref()) {
             let saved = log.saved();
-            let stable_end = end_partition(log, scan, &mut ends.lines);
+            let is_at_moment = has_moment && !scan.is_cut_by_time();
+            let stable_end = if is_at_moment {
+                end_at_moment(log, scan, &mut ends)
+            } else {
+                end_partition(log, scan, &mut ends)
+            };
             if let Some(gaps) = saved.gaps.clone() {
                 let (topic, range) = (topic.name.to_string(), log.ends());
                 if stable_end < saved.offsets_end.unwrap_or(0) {
@@ -180,7 +208,7 @@ pub(super) async fn choose(
             };
             let has_compacted_commits =
                 stable_end < transactions.unmarked_below.min(transactions.commits_end);
-            let is_cut = scan.limit.is_some() || stable_end < saved.stable_end();
+            let is_cut = !is_at_moment && (scan.limit.is_some() || stable_end < saved.stable_end());
             if is_cut && (!scan.dropped.is_empty() || has_compacted_commits) {
                 ends.lacking.push(LackingPartition {
                     topic: topic.name.to_string(),
@@ -191,10 +219,7 @@ pub(super) async fn choose(
         }
         topic.partitions = logs.iter().map(|log| Some(log.ends())).collect();
     }
-    if ends.lines.len() > LISTED_MAX {
-        let more = pluralize(ends.lines.len() - LISTED_MAX, "more such warning");
-        ends.lines.splice(LISTED_MAX.., [format!("! and {more}")]);
-    }
+    shorten(&mut ends.lines);
     let names: Vec<String> = sources.iter().flat_map(|(_, logs)| logs).map(Log::name).collect();
     let mut split = split_partitions(&scans, names);
     // Partitions upload at different times, and nothing tells what the others have lost.
@@ -202,12 +227,44 @@ pub(super) async fn choose(
         stored_with_transactions.retain(|name| !split.contains(name));
         split.append(&mut stored_with_transactions);
     }
+    if has_moment && ends.lacking.is_empty() {
+        // Every partition has the commits of the moment, and no others.
+        split.clear();
+    }
     ends.lines.extend((!split.is_empty()).then(|| format!("! {}", describe_split(&split))));
+    ends.split = split;
     ends.lines.extend((!unbounded.is_empty()).then(|| describe_unbounded(&unbounded)));
     if planted!(OffsetsAheadOfOutput) {
         ends.lacking.clear();
     }
     Ok(ends)
+}
+
+/// Returns those of `aborts` whose partitions the restore writes to, or in which an interrupted one
+/// has left transactions unfinished. It aborts nothing in the others.
+pub(super) fn abort_warnings(
+    mut aborts: BTreeMap<String, String>,
+    topics: &[(TopicPlan, Vec<SavedLog<'_>>)],
+) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (topic, logs) in topics {
+        for (log, planned) in logs.iter().zip(&topic.partitions) {
+            if planned.end < log.ends().high_watermark || !planned.unfinished.is_empty() {
+                lines.extend(aborts.remove(&log.name()));
+            }
+        }
+    }
+    shorten(&mut lines);
+    lines
+}
+
+/// Replaces the warnings beyond the limit with their number.
+fn shorten(lines: &mut Vec<String>) {
+    if lines.len() > LISTED_MAX {
+        let more = pluralize(lines.len() - LISTED_MAX, "more such warning");
+        lines.truncate(LISTED_MAX);
+        lines.push(format!("! and {more}"));
+    }
 }
 
 /// Returns the transactions of each partition up to its limit.
@@ -218,7 +275,10 @@ async fn scan(
     reporter: &dyn Reporter,
 ) -> Result<Vec<Scan>, Error> {
     let logs: Vec<&SavedLog<'_>> = sources.iter().flat_map(|(_, logs)| logs).collect();
-    let mut scans: Vec<Scan> = logs.iter().map(|_| Scan::default()).collect();
+    let mut scans: Vec<Scan> = logs
+        .iter()
+        .map(|log| Scan { moment_end: log.saved().moment_end, ..Scan::default() })
+        .collect();
     let scanned = logs.iter().map(|log| {
         let is_scanned = until.is_some() || log.is_in_location();
         if is_scanned { log.saved().files.as_slice() } else { &[] }
@@ -245,8 +305,40 @@ async fn scan(
     Ok(scans)
 }
 
+/// Ends a partition with the commits of the backup's moment, and returns the offset below which it
+/// has all of them.
+fn end_at_moment(log: &mut SavedLog<'_>, scan: &mut Scan, ends: &mut Ends) -> u64 {
+    let Ends { lines, aborts, .. } = ends;
+    let (name, saved) = (log.name(), log.saved());
+    let limit = scan.limit.unwrap_or(saved.next);
+    scan.finish(true);
+    let settled_end = saved.transactions.as_ref().and_then(|it| it.settled_end);
+    match scan.spans.open().values().map(|span| span.first_offset).min() {
+        // Nothing needs aborting, so a later restore or a mirror can continue the topic.
+        Some(first) if settled_end.is_some_and(|end| end <= first) => log.truncate(first),
+        Some(_) => {
+            log.truncate(limit);
+            let open = pluralize(scan.spans.open().len(), "transaction");
+            let warning = format!(
+                "= {name}: the restore aborts {open} that had not committed at the moment, so no \
+                 later restore or mirror can continue this topic"
+            );
+            aborts.insert(name.clone(), warning);
+        }
+        None => log.truncate(limit),
+    }
+    if scan.later_commit.is_some() {
+        lines.push(format!(
+            "! {name} ends at offset {limit} instead of {}, before the first commit after the moment",
+            saved.next
+        ));
+    }
+    limit
+}
+
 /// Ends one partition, and returns the offset below which it has all records.
-fn end_partition(log: &mut SavedLog<'_>, scan: &mut Scan, lines: &mut Vec<String>) -> u64 {
+fn end_partition(log: &mut SavedLog<'_>, scan: &mut Scan, ends: &mut Ends) -> u64 {
+    let Ends { lines, aborts, .. } = ends;
     let name = log.name();
     let limit = scan.limit.unwrap_or(log.saved().next);
     let keeps_chain = scan.spans.is_long_chain();
@@ -258,10 +350,11 @@ fn end_partition(log: &mut SavedLog<'_>, scan: &mut Scan, lines: &mut Vec<String
             log.truncate(limit);
             stable_end = scan.spans.stable_offset().unwrap_or(limit);
             let unfinished = pluralize(scan.spans.open().len(), "unfinished transaction");
-            lines.push(format!(
+            let warning = format!(
                 "! {name}: transactions overlap up to offset {limit}, so the restore aborts {unfinished}; a later \
                  restore or mirror cannot continue this topic"
-            ));
+            );
+            aborts.insert(name.clone(), warning);
         }
         Some(start) => {
             log.truncate(start);

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //!   snapshot      the manifest of one backup
+//!   checksum      detects damage to a manifest
 //!   prefix        finds backups under a percent-encoded prefix
 //!   create        plans and runs a backup
 //!   writer        writes the files of one partition
@@ -11,9 +12,12 @@
 //!   reader        reads the files of one partition
 //!   tier_catalog  reads the manifests in a tier location
 //!   tier_source   presents the topics in a tier location as a backup
+//!   tier_moments  the moment to which a restore from a tier location goes back
 //!   verify        lists and checks backups
 //!   ends          where a restore ends each partition
+//!   earlier       the moment to which a restore goes back
 //!   safe_offsets  the group offsets that are not ahead of the restored output
+//!   diverged      the groups and queues that a restore must not move unasked
 //!   lost_schemas  the schemas that restored records lack
 //!   restore       plans and runs a restore
 //!   restore_guards its decisions about what would be missing
@@ -23,7 +27,10 @@
 //! marked complete only after all its files are written, so an interrupted command leaves the
 //! earlier backups intact.
 
+mod checksum;
 mod create;
+mod diverged;
+mod earlier;
 mod ends;
 mod gap;
 mod lost_schemas;
@@ -39,6 +46,7 @@ mod safe_offsets;
 mod snapshot;
 mod tier_catalog;
 mod tier_merge;
+mod tier_moments;
 mod tier_source;
 mod trimmed;
 mod verify;

@@ -26,6 +26,8 @@ use uuid::Uuid;
 const CACHED_FILES_MAX: usize = 2;
 const LOST_OBJECT_HINT: &str =
     "put the object back, or restore the other records with --allow-incomplete";
+const LOST_FILE_HINT: &str = "run `ottla backup create`: it replaces the missing and damaged files \
+                              whose records the cluster still has";
 
 /// A partition of a backup.
 pub(super) struct SavedLog<'a> {
@@ -68,11 +70,9 @@ pub(super) struct TransactionBatch {
     pub(super) is_marker: bool,
 }
 
-/// Opens a topic of a backup and its partitions. Fails if the snapshot is inconsistent, or a file
-/// is missing or has the wrong size.
+/// Opens a topic of a backup and its partitions. Fails if the snapshot is inconsistent.
 pub(super) fn open_topic<'a>(
     storage: &'a Storage,
-    listing: &Listing,
     snapshot: &'a Snapshot,
     name: &str,
 ) -> Result<(SourceTopic, Vec<SavedLog<'a>>), Error> {
@@ -95,19 +95,10 @@ pub(super) fn open_topic<'a>(
     let values = declared.config.iter().map(|(name, value)| (name, Some(value)));
     settings::check(values)
         .map_err(|error| corruption(&format!("has an invalid setting: {error}")))?;
-    // The objects of a tier location were compared with its listing when they were found.
-    let is_checked = saved.is_in_location;
-    if !is_checked && !saved.partitions.iter().all(|it| is_covered(it, snapshot.version)) {
+    // The offsets that a tier location lacks are reported as gaps.
+    if !saved.is_in_location && !saved.partitions.iter().all(|it| is_covered(it, snapshot.version))
+    {
         return Err(corruption("has offsets that no file covers"));
-    }
-    let mut files = saved.files(name).take_while(|_| !is_checked);
-    if let Some((path, _)) = files.find(|(path, file)| !file.is_listed(listing, path)) {
-        let (kind, reason) = match listing.get(&path) {
-            Some(_) => (ErrorKind::Corrupt, "is damaged: it has the wrong size"),
-            None => (ErrorKind::NotFound, "is missing"),
-        };
-        return Err(Error::new(kind, format!("{}/{path} {reason}", storage.name()))
-            .hint("the next backup writes it again, if the cluster still has its records"));
     }
     let mut topic = SourceTopic {
         name: parse_topic_name(name)?,
@@ -195,6 +186,20 @@ impl<'a> SavedLog<'a> {
         let end =
             if from < self.end { files.partition_point(|file| file.first < self.end) } else { 0 };
         files.get(first..end).unwrap_or_default()
+    }
+
+    /// Fails if a file is missing from the listing of the backup, or has the wrong size.
+    pub(super) fn check_listed(&self, file: &SavedFile, listing: &Listing) -> Result<(), Error> {
+        let path = file.path(&self.directory);
+        // The objects of a tier location were compared with its listing when they were found.
+        if file.object.is_some() || file.is_listed(listing, &path) {
+            Ok(())
+        } else if listing.contains_key(&path) {
+            Err(self.corruption_failure(file, "it has the wrong size"))
+        } else {
+            let message = format!("{}/{path} is missing", self.storage.name());
+            Err(Error::new(ErrorKind::NotFound, message).hint(LOST_FILE_HINT))
+        }
     }
 
     /// Verifies a file and validates its records, as a broker does during a restore. Also finds the
@@ -298,11 +303,7 @@ impl<'a> SavedLog<'a> {
     fn corruption_failure(&self, file: &SavedFile, reason: &str) -> Error {
         let location = self.storage.name();
         let path = file.path(&self.directory);
-        let hint = if self.is_in_location() {
-            LOST_OBJECT_HINT
-        } else {
-            "`ottla backup create --full` writes it again, if the cluster still has its records"
-        };
+        let hint = if self.is_in_location() { LOST_OBJECT_HINT } else { LOST_FILE_HINT };
         Error::new(ErrorKind::Corrupt, format!("{location}/{path} is damaged: {reason}")).hint(hint)
     }
 }

@@ -1,5 +1,6 @@
 //! Restores a backup: checks it and the target, reports a plan, and only then changes anything.
 
+use super::diverged::{self, Baseline};
 use super::ends::{self, StoredEnd};
 use super::reader::{SavedLog, open_topic};
 use super::restore_guards as guards;
@@ -8,15 +9,17 @@ use super::snapshot::{GroupOffsets, RECORDS_DIR, SavedFile, Snapshot};
 use super::tier_source::TierSource;
 use super::trimmed::Trimmed;
 use super::verify::{check_missing_files, select_snapshot, topic_names};
-use super::{lost_schemas, tier_merge};
+use super::{earlier, lost_schemas, tier_catalog, tier_merge, tier_moments};
 use crate::error::{Error, ErrorKind};
 use crate::report::Reporter;
 use crate::text::{Size, pluralize};
 use crate::transfer::cluster_state::{
     ClusterStateKind, ClusterWideState, ClusterWideStatePlan, quotas_by_entity, skipped_warning,
 };
+use crate::transfer::cut::describe_split;
 use crate::transfer::lineage::{self, Lineage};
 use crate::transfer::log::{Log, RemoteLog};
+use crate::transfer::moment::format_time;
 use crate::transfer::offsets::{self, CommittedPosition, GroupPartitionKey};
 use crate::transfer::partition::PartitionCopy;
 use crate::transfer::plan::{Planner, TopicPlan};
@@ -66,10 +69,16 @@ pub struct RestoreOptions {
     pub include: Vec<ClusterStateKind>,
     /// Whether the offsets of consumer groups and queues may move backwards.
     pub rewind_groups: bool,
+    /// Whether the groups and queues that have diverged keep their positions. Without this or
+    /// `rewind_groups`, they fail the restore. It also lets restored broker settings expire the
+    /// offsets of groups with unread records.
+    pub may_lose_offsets: bool,
     /// The groups that get their latest offsets even if transactions are left out.
     pub latest_offsets: Vec<String>,
     /// Whether an incomplete backup is accepted.
     pub allow_incomplete: bool,
+    /// Whether each partition may end on its own, although that can split a transaction.
+    pub may_split_transactions: bool,
     /// Whether files are verified only when they are copied, instead of before the first change.
     pub skip_verify: bool,
     /// Whether the restore ends after it has reported its plan.
@@ -128,8 +137,17 @@ pub struct RestoreDryRun {
 struct Restore<'a> {
     options: &'a RestoreOptions,
     snapshot: &'a Snapshot,
+    /// The time at which the partitions end, unless the restore has gone back to a moment.
+    until: Option<i64>,
+    has_gone_back: bool,
     session: &'a Session<'a>,
     inventory: Inventory,
+}
+
+enum Planned<'a> {
+    Ready(Box<Plan<'a>>),
+    /// The restore must go back to the moment of this backup, or of this state of a tier location.
+    Earlier(Box<Snapshot>),
 }
 
 /// Everything that a restore will do.
@@ -142,6 +160,7 @@ struct Plan<'a> {
     target_ids: BTreeMap<Uuid, Uuid>,
     /// The topics whose group offsets and queues are restored.
     offset_topics: Vec<SourceTopic>,
+    baseline: Baseline,
     stored: Vec<StoredEnd>,
     missing_schemas: Vec<SchemaId>,
     lines: Vec<String>,
@@ -156,30 +175,37 @@ pub async fn restore(
     reporter: &dyn Reporter,
     stop: impl Future<Output = Error>,
 ) -> Result<RestoreOutcome, Error> {
-    let snapshot = Box::pin(open_snapshot(storage, options, reporter)).await?;
+    let name = options.snapshot.as_deref();
+    let mut snapshot = Box::pin(open_snapshot(storage, name, options, reporter)).await?;
     let target = RemoteCluster::connect(client).await?;
     let session = Session::new(&target, CopyKind::Restore, &options.session);
-    let restore = Restore {
-        options,
-        snapshot: &snapshot,
-        session: &session,
-        inventory: target.inventory().await?,
-    };
     let work = async {
-        let plan = restore.plan(storage, reporter).await?;
-        reporter.plan(&plan.lines)?;
-        if options.dry_run {
-            let bytes_max = plan.missing_files().map(|(_, file)| file.bytes).sum();
-            let dry_run = RestoreDryRun {
-                snapshot: snapshot.name(),
-                dry_run: true,
-                bytes_max,
-                tiered_partitions: plan.stored,
-                missing_schemas: plan.missing_schemas,
+        let (mut until, mut has_gone_back) = (options.until, false);
+        loop {
+            let inventory = target.inventory().await?;
+            let restore = Restore {
+                options,
+                snapshot: &snapshot,
+                until,
+                has_gone_back,
+                session: &session,
+                inventory,
             };
-            return Ok(RestoreOutcome::Planned(dry_run));
+            let earlier = match Box::pin(restore.plan(storage, reporter)).await? {
+                Planned::Ready(plan) => return Box::pin(restore.finish(*plan, reporter)).await,
+                Planned::Earlier(earlier) => earlier,
+            };
+            drop(restore);
+            let name = earlier.name();
+            snapshot = if is_location(&earlier) {
+                *earlier
+            } else {
+                Box::pin(open_snapshot(storage, Some(&name), options, reporter)).await?
+            };
+            // A backup has no records after its moment, but a tier location does.
+            let goes_on = snapshot.without_tiered_records || is_location(&snapshot);
+            (until, has_gone_back) = (until.filter(|_| goes_on), true);
         }
-        restore.apply(plan, reporter).await.map(RestoreOutcome::Restored)
     };
     session.run(Box::pin(work), || None, stop).await
 }
@@ -187,17 +213,22 @@ pub async fn restore(
 /// Selects the backup, and adds the records that it has left to the tier location.
 async fn open_snapshot(
     storage: &Storage,
+    name: Option<&str>,
     options: &RestoreOptions,
     reporter: &dyn Reporter,
 ) -> Result<Snapshot, Error> {
     let source =
         TierSource { storage, topics: &options.topics, skips_damage: options.allow_incomplete };
-    let mut snapshot = select_snapshot(&source, options.snapshot.as_deref(), reporter).await?;
+    let mut snapshot = select_snapshot(&source, name, reporter).await?;
     let name = snapshot.name();
     let mut left_out = snapshot.topics.iter().filter(|(_, topic)| topic.is_in_location);
     match (&options.tier_location, snapshot.without_tiered_records) {
         (Some(storage), true) => {
             tier_merge::merge(&TierSource { storage, ..source }, &mut snapshot).await?;
+            if options.may_split_transactions {
+                let partitions = snapshot.topics.values_mut().flat_map(|it| &mut it.partitions);
+                partitions.for_each(|partition| partition.moment_end = None);
+            }
         }
         (Some(_), false) => {
             let message = format!("backup {name} was not created with --without-tiered-records");
@@ -218,30 +249,117 @@ async fn open_snapshot(
     Ok(snapshot)
 }
 
+/// Returns whether a snapshot is a state of a tier location, and no backup.
+fn is_location(snapshot: &Snapshot) -> bool {
+    tier_catalog::parse_name(&snapshot.name()).is_some()
+}
+
 fn combine_failures(failures: Vec<Error>) -> Result<(), Error> {
     failures.into_iter().take(LISTED_MAX).reduce(Error::and).map_or(Ok(()), Err)
 }
 
 impl<'a> Restore<'a> {
-    async fn plan(&self, storage: &'a Storage, reporter: &dyn Reporter) -> Result<Plan<'a>, Error> {
+    /// Reports a plan, and applies it unless this is a dry run.
+    async fn finish(
+        &self,
+        plan: Plan<'a>,
+        reporter: &dyn Reporter,
+    ) -> Result<RestoreOutcome, Error> {
+        reporter.plan(&plan.lines)?;
+        if !self.options.dry_run {
+            return self.apply(plan, reporter).await.map(RestoreOutcome::Restored);
+        }
+        Ok(RestoreOutcome::Planned(RestoreDryRun {
+            snapshot: self.snapshot.name(),
+            dry_run: true,
+            bytes_max: plan.missing_files().map(|(_, file)| file.bytes).sum(),
+            tiered_partitions: plan.stored,
+            missing_schemas: plan.missing_schemas,
+        }))
+    }
+
+    /// Returns the moment to go back to, if `ends` split a transaction or part it from its group
+    /// offsets. Fails if they split one, and there is no such moment.
+    async fn earlier_moment(
+        &self,
+        storage: &Storage,
+        ends: &ends::Ends,
+    ) -> Result<Option<Snapshot>, Error> {
+        let (options, snapshot) = (self.options, self.snapshot);
+        let has_groups = options.new_name.is_none()
+            && snapshot
+                .cluster
+                .commits()?
+                .keys()
+                .any(|it| !options.latest_offsets.iter().any(|group| group == it));
+        let is_whole = ends.split.is_empty() && (ends.lacking.is_empty() || !has_groups);
+        // The backups of earlier releases have no moments, and only warn.
+        if is_whole
+            || options.may_split_transactions
+            || (snapshot.moment_ms.is_none() && !is_location(snapshot))
+        {
+            return Ok(None);
+        }
+        let (found, reason) = if is_location(snapshot) {
+            let found = tier_moments::find(storage, snapshot, options.until, &ends.lacking).await?;
+            (found, "the location has no moment that all partitions reach")
+        } else {
+            let named: Vec<&str> = options.topics.iter().map(TopicName::as_str).collect();
+            let found =
+                earlier::find(storage, snapshot, &named, options.until, &ends.lacking).await?;
+            (found, "no backup has an earlier moment")
+        };
+        if found.is_some() || ends.split.is_empty() {
+            return Ok(found);
+        }
+        let message = format!("{}, and {reason}", describe_split(&ends.split));
+        Err(Error::new(ErrorKind::Conflict, message)
+            .hint("to end each partition on its own, pass --accept-loss transactions"))
+    }
+
+    async fn plan(
+        &self,
+        storage: &'a Storage,
+        reporter: &dyn Reporter,
+    ) -> Result<Planned<'a>, Error> {
         let listing = storage.list(RECORDS_DIR).await?;
         let mut sources = Vec::new();
         for name in self.selected_topics()? {
             let is_in_location = self.snapshot.topics.get(name).is_some_and(|it| it.is_in_location);
             let location = self.options.tier_location.as_ref().filter(|_| is_in_location);
-            sources.push(open_topic(location.unwrap_or(storage), &listing, self.snapshot, name)?);
+            let (topic, logs) = open_topic(location.unwrap_or(storage), self.snapshot, name)?;
+            for log in &logs {
+                log.saved().files.iter().try_for_each(|file| log.check_listed(file, &listing))?;
+            }
+            sources.push((topic, logs));
         }
         // Producers choose timestamps, so a record from before `--until` can name a schema from
         // after it.
-        let keeps_schemas = self.options.until.is_some() && sources.len() > 1;
+        let keeps_schemas = self.until.is_some() && sources.len() > 1;
         let mut uncut: Vec<_> = sources
             .extract_if(.., |(it, _)| keeps_schemas && it.settings().is_registry())
             .collect();
-        let mut ends = ends::choose(&mut sources, self.options.until, reporter).await?;
+        let moment_ms = self.snapshot.moment_ms;
+        let mut ends =
+            ends::choose(&mut sources, self.until, moment_ms.is_some(), reporter).await?;
+        if let Some(earlier) = Box::pin(self.earlier_moment(storage, &ends)).await? {
+            return Ok(Planned::Earlier(Box::new(earlier)));
+        }
         let (cluster_state, mut lines) = self.plan_cluster_state().await?;
+        if let Some(time) = moment_ms.filter(|_| self.has_gone_back).map(format_time) {
+            let moment = if is_location(self.snapshot) {
+                "a moment in the tier location".to_owned()
+            } else {
+                format!("the moment of backup {}", self.snapshot.name())
+            };
+            lines.push(format!(
+                "! the restore goes back to {time}, {moment}, so that every transaction is whole; \
+                 --accept-loss transactions ends each partition on its own"
+            ));
+        }
         if !uncut.is_empty() {
             // No timestamp is this late, so the files are only verified.
-            ends::choose(&mut uncut, Some(i64::MAX), reporter).await?;
+            ends::choose(&mut uncut, Some(i64::MAX), false, reporter).await?;
             lines.push(format!(
                 "= topic {} is restored whole, so that every record has its schema",
                 registry::TOPIC
@@ -264,10 +382,12 @@ impl<'a> Restore<'a> {
             offsets: BTreeMap::new(),
             target_ids: BTreeMap::new(),
             offset_topics: Vec::new(),
+            baseline: Baseline::default(),
             stored: std::mem::take(&mut ends.stored),
             missing_schemas,
             lines,
         };
+        let aborts = std::mem::take(&mut ends.aborts);
         if let Some(new_name) = &self.options.new_name {
             // Groups and queues stay with the original name. On the copy they would process its
             // records a second time.
@@ -282,21 +402,22 @@ impl<'a> Restore<'a> {
             let offset_topics = self.plan_topics(sources, &mut plan).await?;
             self.plan_readers(storage, offset_topics, ends, &mut plan).await?;
         }
+        plan.lines.extend(ends::abort_warnings(aborts, &plan.topics));
         self.check_earlier_gaps(&plan).await?;
         plan.lines.extend(plan.stored.iter().flat_map(StoredEnd::lines));
         self.plan_omissions(&mut plan.lines)?;
         if !plan.stored.is_empty() && !self.snapshot.without_tiered_records {
-            plan.lines.push(
-                "! a tier location has no group offsets, queues, schemas, ACLs or topics that are not tiered"
-                    .to_owned(),
-            );
+            let offsets = if self.has_gone_back { "" } else { "group offsets, " };
+            plan.lines.push(format!(
+                "! a tier location has no {offsets}queues, schemas, ACLs or topics that are not tiered"
+            ));
         }
         if !self.options.skip_verify {
             let limit = self.session.target().body_bytes_max();
-            let is_cut = self.options.until.is_some();
+            let is_cut = self.until.is_some();
             combine_failures(check_missing_files(&plan.topics, is_cut, limit, reporter).await?)?;
         }
-        Ok(plan)
+        Ok(Planned::Ready(Box::new(plan)))
     }
 
     /// Adds a warning for everything that the backup lacks of the selection.
@@ -351,10 +472,16 @@ impl<'a> Restore<'a> {
             let warnings = self.snapshot.caveats.iter().cloned().chain(fallback.warning());
             plan.lines.extend(ends.lines.into_iter().chain(warnings.map(|it| format!("! {it}"))));
         }
-        self.plan_offsets(&offset_topics, &fallback.offsets, plan).await?;
-        let queues = self.plan_queues(&offset_topics).await?;
+        if !self.options.rewind_groups {
+            plan.baseline = Box::pin(Baseline::find(storage, self.snapshot, &plan.topics)).await?;
+        }
+        let diverged_groups = self.plan_offsets(&offset_topics, &fallback.offsets, plan).await?;
+        let (queues, diverged_queues) = self.plan_queues(&offset_topics, &plan.baseline).await?;
         plan.lines.extend(queues.lines());
         combine_failures(queues.conflicts)?;
+        if !self.options.may_lose_offsets {
+            diverged::refuse(&diverged_groups, &diverged_queues)?;
+        }
         plan.offset_topics = offset_topics;
         Ok(())
     }
@@ -543,7 +670,7 @@ impl<'a> Restore<'a> {
         let target = self.session.target();
         let options = self.options;
         let mut is_intact = existing.is_some_and(|topic| topic.id == source.id)
-            && (options.until.is_none()
+            && ((self.until.is_none() && !self.has_gone_back)
                 || (options.topics.is_empty() && source.settings().is_registry()))
             && (options.topics.is_empty() || options.rewind_groups);
         for (original, log) in RemoteLog::all(target, source).iter().zip(logs) {
@@ -604,39 +731,66 @@ impl<'a> Restore<'a> {
         Ok(commits)
     }
 
+    /// Plans the group offsets, and returns the groups that have diverged. Their offsets in those
+    /// partitions are left out.
     async fn plan_offsets(
         &self,
         topics: &[SourceTopic],
         fallback: &GroupOffsets,
         plan: &mut Plan<'_>,
-    ) -> Result<(), Error> {
-        let target = self.session.target();
+    ) -> Result<BTreeSet<String>, Error> {
+        let (options, target) = (self.options, self.session.target());
         let commits = self.safe_commits(fallback)?;
-        if commits.is_empty() {
-            return Ok(());
+        if commits.is_empty() && !self.has_gone_back {
+            return Ok(BTreeSet::new());
         }
         let topics: BTreeMap<&TopicName, &SourceTopic> =
             topics.iter().map(|it| (&it.name, it)).collect();
         let existing = offsets::read(target).await?.rows;
         let mode = offsets::import_mode(self.options.rewind_groups);
         let mut changed = BTreeMap::<&str, usize>::new();
-        let mut ahead = BTreeSet::new();
-        for (group, commit) in commits
-            .into_iter()
-            .flat_map(|(it, group_commits)| group_commits.into_iter().map(move |one| (it, one)))
-        {
-            let number = commit.at.partition.0;
-            let Some(topic) = topics.get(&commit.at.topic) else { continue };
+        let (mut ahead, mut diverged_groups) = (BTreeSet::new(), BTreeSet::new());
+        let mut wanted = BTreeMap::new();
+        if self.has_gone_back {
+            // A group without an offset at the moment had consumed nothing by then.
+            let by_id: BTreeMap<Uuid, &SourceTopic> = topics
+                .values()
+                .filter_map(|topic| Some((*plan.target_ids.get(&topic.id)?, *topic)))
+                .collect();
+            for ((group, id, number), (offset, _)) in &existing {
+                let Some(topic) = by_id.get(id) else { continue };
+                let saved = self.snapshot.partition(topic.name.as_str(), *number);
+                if let Some(start) = saved.map(|it| it.log_start).filter(|start| start < offset) {
+                    let key = (group.as_str(), topic.name.clone(), *number);
+                    wanted.insert(key, (start, String::new()));
+                }
+            }
+        }
+        for (group, commits) in commits {
+            for Commit { at, offset, metadata } in commits {
+                wanted.insert((group, at.topic, at.partition.0), (offset, metadata));
+            }
+        }
+        let is_cut = options.until.is_some() || self.has_gone_back || !fallback.is_empty();
+        for ((group, name, number), (offset, metadata)) in wanted {
+            let Some(topic) = topics.get(&name) else { continue };
             let ends = topic.partitions.get(usize::try_from(number).unwrap_or(usize::MAX));
             let Some(Some(ends)) = ends else { continue };
             // Clamp the offset, because the group may have consumed records that `--until`
             // excludes.
-            let desired = (commit.offset.min(ends.high_watermark), commit.metadata);
+            let desired = (offset.min(ends.high_watermark), metadata);
             let current = plan
                 .target_ids
                 .get(&topic.id)
                 .and_then(|id| existing.get(&(group.to_owned(), *id, number)));
-            if offsets::would_change(current, &desired, mode) {
+            let lacks_output = is_cut && !options.latest_offsets.iter().any(|it| it == group);
+            let has_diverged = current.is_some_and(|(offset, _)| {
+                let position = plan.baseline.group(group, name.as_str(), number, *offset);
+                position.has_diverged(desired.0, lacks_output)
+            });
+            if has_diverged && !options.rewind_groups {
+                diverged_groups.insert(group.to_owned());
+            } else if offsets::would_change(current, &desired, mode) {
                 plan.offsets.insert((group.to_owned(), topic.id, number), desired);
                 *changed.entry(group).or_default() += 1;
             } else if current != Some(&desired) {
@@ -677,10 +831,17 @@ impl<'a> Restore<'a> {
                 "= keeping the later offsets of {groups}; pass --rewind-groups to replace them"
             ));
         }
-        Ok(())
+        let kept = diverged_groups.iter().take(LISTED_MAX);
+        plan.lines.extend(kept.map(|group| diverged::kept_warning("group", group)));
+        Ok(diverged_groups)
     }
 
-    async fn plan_queues(&self, topics: &[SourceTopic]) -> Result<QueuePlan, Error> {
+    /// Plans the queues, and returns those that have diverged. The plan does not advance them.
+    async fn plan_queues(
+        &self,
+        topics: &[SourceTopic],
+        baseline: &Baseline,
+    ) -> Result<(QueuePlan, BTreeSet<String>), Error> {
         let ends = topics.iter().map(|topic| {
             let ends = topic.partitions.iter().map(|ends| ends.map_or(0, |it| it.high_watermark));
             (topic.name.to_string(), ends.collect())
@@ -697,7 +858,10 @@ impl<'a> Restore<'a> {
             progress: super::queues::load(self.snapshot)?,
         };
         let source = self.snapshot.cluster.source_queues()?;
-        Box::pin(planner.plan(&source, self.session.target())).await
+        let target = self.session.target();
+        let mut plan = Box::pin(planner.plan(&source, target)).await?;
+        let withheld = Box::pin(baseline.withhold_queues(&mut plan, target)).await?;
+        Ok((plan, withheld))
     }
 
     async fn apply(
@@ -709,7 +873,8 @@ impl<'a> Restore<'a> {
         let target = self.session.target();
         // Apply the cluster-wide state first: once a topic exists, a rerun of the restore considers
         // the cluster to be in use and skips that state.
-        plan.cluster_state.apply(target).await?;
+        plan.cluster_state.apply_settings(target, self.options.may_lose_offsets).await?;
+        plan.cluster_state.apply_access(target).await?;
         let applied = stream::iter(&plan.topics).map(|(topic, _)| session.apply(topic));
         let ids: Vec<Uuid> = applied.buffered(CONCURRENT_REQUESTS_MAX).try_collect().await?;
         let mut registry = Vec::new();
@@ -773,7 +938,7 @@ impl<'a> Restore<'a> {
         }
         // Plan the queues again, because workers may have advanced them while the records were
         // restored.
-        let queues = self.plan_queues(&plan.offset_topics).await?;
+        let (queues, _) = self.plan_queues(&plan.offset_topics, &plan.baseline).await?;
         let new_notes = queues.notes.iter().filter(|note| !plan.lines.contains(note));
         new_notes.filter_map(|note| note.strip_prefix("! ")).for_each(|note| reporter.warn(note));
         let unavailable = queues.unavailable.first().map(ProgressKey::unavailable);

@@ -9,7 +9,12 @@
 //! releases can read.
 //!
 //! Format version 4 leaves the records of tiered topics to the tier location.
+//!
+//! Format version 5 ends at a moment with unfinished transactions, which a restore must abort.
+//!
+//! A manifest of any version may have a checksum, because earlier releases ignore that field.
 
+use super::checksum;
 use super::gap::Gap;
 use crate::declaration::Declaration;
 use crate::error::{Error, ErrorKind};
@@ -26,7 +31,8 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 /// The current format version. Snapshots with a higher version are rejected.
-const VERSION: u32 = 4;
+const VERSION: u32 = 5;
+const VERSION_WITHOUT_TIERED: u32 = 4;
 const VERSION_WITH_TRANSACTIONS: u32 = 3;
 /// The first version that records leader epochs.
 pub(super) const VERSION_WITH_EPOCHS: u32 = 2;
@@ -51,6 +57,10 @@ pub(super) struct Snapshot {
     pub(super) begun: String,
     /// Whether the backup finished without omissions.
     pub(super) is_complete: bool,
+    /// The time of the moment at which the partitions end and the group offsets were read, in
+    /// milliseconds since the Unix epoch. Without one, each partition ends on its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) moment_ms: Option<i64>,
     /// The value of `--topics`, for a backup of a subset of the topics.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) selection: Option<String>,
@@ -151,9 +161,30 @@ pub(super) struct SavedPartition {
     /// The offset from which the location has other records than the backup's readers have seen.
     #[serde(skip)]
     pub(super) fork: Option<u64>,
+    /// For a partition from a tier location, its end at the backup's moment.
+    #[serde(skip)]
+    pub(super) moment_end: Option<u64>,
 }
 
 impl SavedPartition {
+    fn is_unfinished(&self) -> bool {
+        let transactions = self.transactions.as_ref();
+        transactions.is_some_and(|it| !it.unfinished.is_empty() || it.undecided.is_some())
+    }
+
+    /// Drops the files that were read behind an open transaction. It may have been aborted since.
+    pub(super) fn drop_undecided(&mut self) {
+        let Some(transactions) = &mut self.transactions else { return };
+        let Some(Undecided { from, unfinished, settled_end }) = transactions.undecided.take()
+        else {
+            return;
+        };
+        (transactions.unfinished, transactions.settled_end) = (unfinished, settled_end);
+        self.files.retain(|file| file.first < from);
+        self.last_batch = self.last_batch.filter(|batch| batch.base_offset < from);
+        self.next = from;
+    }
+
     /// Returns the offset below which a restore shows all records.
     pub(super) fn stable_end(&self) -> u64 {
         let unfinished = self.transactions.as_ref().and_then(|it| it.unfinished.stable_offset());
@@ -161,7 +192,8 @@ impl SavedPartition {
     }
 }
 
-/// The transactions in the files of a partition. The source has committed all of them.
+/// The transactions in the files of a partition. The source has committed all of them, except for
+/// the unfinished ones in undecided files.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SavedTransactions {
     /// Whether any file has batches or markers of transactions.
@@ -173,6 +205,19 @@ pub(super) struct SavedTransactions {
     pub(super) commits_end: u64,
     /// The transactions whose markers lie beyond the files.
     pub(super) unfinished: TransactionSpans,
+    /// The offset after the last marker or plain record, if it is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) settled_end: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) undecided: Option<Undecided>,
+}
+
+/// The start of the files that were read behind an open transaction, and the state there.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Undecided {
+    pub(super) from: u64,
+    pub(super) unfinished: TransactionSpans,
+    pub(super) settled_end: Option<u64>,
 }
 
 /// Identifies a batch.
@@ -209,6 +254,7 @@ impl Snapshot {
             cluster_id,
             begun: String::new(),
             is_complete: false,
+            moment_ms: None,
             selection,
             without_tiered_records: false,
             registry_id: None,
@@ -229,8 +275,11 @@ impl Snapshot {
         let has_batches =
             partitions.any(|it| it.transactions.as_ref().is_some_and(|it| it.has_batches));
         let has_replaced = self.replaced_offsets.as_ref().is_some_and(|it| !it.is_empty());
-        let version = if self.without_tiered_records {
+        let mut partitions = self.topics.values().flat_map(|topic| &topic.partitions);
+        let version = if self.moment_ms.is_some() && partitions.any(SavedPartition::is_unfinished) {
             VERSION
+        } else if self.without_tiered_records {
+            VERSION_WITHOUT_TIERED
         } else if has_batches || has_replaced {
             VERSION_WITH_TRANSACTIONS
         } else {
@@ -294,10 +343,11 @@ impl Snapshot {
     }
 
     fn encode(&self) -> Bytes {
-        serde_json::to_vec_pretty(self).expect("keys are strings").into()
+        checksum::add(&serde_json::to_vec_pretty(self).expect("keys are strings")).into()
     }
 
-    /// Reads the snapshot called `name`. Fails with [`ErrorKind::Corrupt`] if it cannot be parsed.
+    /// Reads the snapshot called `name`. Fails with [`ErrorKind::Corrupt`] if it is damaged or
+    /// has a later format.
     pub(super) async fn read(storage: &Storage, name: &str) -> Result<Self, Error> {
         #[derive(Deserialize)]
         struct Versioned {
@@ -310,6 +360,7 @@ impl Snapshot {
                 format!("snapshot {name} of {}: {reason}", storage.name()),
             )
         };
+        checksum::check(&bytes).map_err(|damage| unreadable(format!("it is damaged: {damage}")))?;
         let Versioned { version } =
             serde_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))?;
         if version > VERSION {

@@ -32,6 +32,13 @@ pub(super) async fn merge(source: &TierSource<'_>, backup: &mut Snapshot) -> Res
         }
         missing.remove(name);
         source.add_topic(backup, name, stored).await?;
+        if let (Some(_), Some(merged)) = (backup.moment_ms, backup.topics.get_mut(name)) {
+            let mut old =
+                saved.iter().filter(|it| it.id == stored.id).flat_map(|it| &it.partitions);
+            for new in &mut merged.partitions {
+                new.moment_end = Some(old.next().map_or(0, |old| old.next));
+            }
+        }
         let (Some(saved), Some(merged)) = (saved, backup.topics.get_mut(name)) else { continue };
         for ((number, old), new) in (0..).zip(&saved.partitions).zip(&mut merged.partitions) {
             let replaced = (saved.id != stored.id).then_some(new.log_start);

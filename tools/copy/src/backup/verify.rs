@@ -2,12 +2,12 @@
 
 use super::reader::{FileCheckResult, SavedLog, open_topic};
 use super::restore_guards;
-use super::snapshot::{RECORDS_DIR, SavedFile, Snapshot};
+use super::snapshot::{RECORDS_DIR, SNAPSHOTS_DIR, SavedFile, Snapshot};
 use super::tier_catalog::{self, Catalog, StateName};
 use super::tier_source::TierSource;
 use crate::error::{Error, ErrorKind};
 use crate::report::Reporter;
-use crate::text::Size;
+use crate::text::{Size, pluralize};
 use crate::transfer::log::Log;
 use crate::transfer::plan::TopicPlan;
 use bucket::Storage;
@@ -20,6 +20,8 @@ use uuid::Uuid;
 
 /// The maximum number of files that are verified concurrently. Each is held in memory.
 const CONCURRENT_FILES_MAX: usize = 4;
+/// The maximum number of problems that a verification names. It counts the others.
+const PROBLEMS_MAX: usize = 100;
 
 /// A backup in the list.
 #[derive(Debug, Default, Serialize)]
@@ -140,7 +142,7 @@ fn state_entry(catalog: &Catalog, depth: usize) -> BackupListEntry {
 }
 
 /// Runs all checks that a restore runs on the backup itself. Without a `name`, checks the newest
-/// complete one.
+/// complete one. Damage does not end the checks, so the error names all of it.
 pub async fn verify(
     storage: &Storage,
     name: Option<&str>,
@@ -154,26 +156,80 @@ pub async fn verify(
     if snapshot.without_tiered_records {
         reporter.note("the records of tiered topics are in the tier location; verify that too");
     }
+    let mut problems = Problems::default();
     if !snapshot.is_complete {
-        return Err(snapshot.incomplete_failure(ErrorKind::Other));
+        problems.add(snapshot.incomplete_failure(ErrorKind::Other));
     }
     let listing = storage.list(RECORDS_DIR).await?;
     let mut logs = Vec::new();
     for name in topic_names(&snapshot) {
-        logs.extend(open_topic(storage, &listing, &snapshot, name)?.1);
+        match open_topic(storage, &snapshot, name) {
+            Ok((_, opened)) => logs.extend(opened),
+            Err(failure) if snapshot.is_complete => problems.add(failure),
+            // An unfinished backup may lack any part of a topic.
+            Err(_) => {}
+        }
     }
-    snapshot.cluster.commits()?;
-    super::queues::load(&snapshot)?;
+    let failures = [snapshot.cluster.commits().err(), super::queues::load(&snapshot).err()];
+    failures.into_iter().flatten().for_each(|failure| problems.add(failure));
     let files: Vec<_> =
         logs.iter().flat_map(|log| log.saved().files.iter().map(move |it| (log, it))).collect();
-    let mut records = 0;
-    check_files(&files, None, reporter, |file| records += file.records).await?;
+    let (mut listed, mut records) = (Vec::new(), 0);
+    for &(log, file) in &files {
+        match log.check_listed(file, &listing) {
+            Ok(()) => listed.push((log, file)),
+            Err(failure) => problems.add(failure),
+        }
+    }
+    let checked = visit_files(&listed, None, reporter, |checked| {
+        match checked {
+            Ok(file) => records += file.records,
+            // Every further read would wait for the location in vain.
+            Err(failure) if failure.kind == ErrorKind::Unavailable => return Err(failure),
+            Err(failure) => problems.add(failure),
+        }
+        Ok(())
+    })
+    .await;
+    if let Err(failure) = checked {
+        return Err(problems.into_failure().into_iter().fold(failure, Error::and));
+    }
+    if let Some(failure) = problems.into_failure() {
+        return Err(failure);
+    }
     Ok(VerifySummary {
         snapshot: snapshot.name(),
         files: files.len(),
         bytes: snapshot.bytes(),
         records,
     })
+}
+
+/// What a verification has found.
+#[derive(Debug, Default)]
+struct Problems {
+    named: Vec<Error>,
+    unnamed: usize,
+}
+
+impl Problems {
+    fn add(&mut self, failure: Error) {
+        if self.named.len() < PROBLEMS_MAX {
+            self.named.push(failure);
+        } else {
+            self.unnamed += 1;
+        }
+    }
+
+    /// Returns one error with a line for each problem, and the kind of the first.
+    fn into_failure(self) -> Option<Error> {
+        let mut failure = self.named.into_iter().reduce(Error::and)?;
+        if self.unnamed > 0 {
+            let more = pluralize(self.unnamed, "more problem");
+            failure.message = format!("{}\nand {more}", failure.message);
+        }
+        Some(failure)
+    }
 }
 
 /// Returns the names of the topics in a backup. Topics that a version 1 snapshot declares without
@@ -229,16 +285,25 @@ pub(super) async fn check_files(
     reporter: &dyn Reporter,
     mut visit: impl FnMut(FileCheckResult),
 ) -> Result<(), Error> {
+    visit_files(files, until, reporter, |checked| checked.map(&mut visit)).await
+}
+
+/// Like [`check_files`], but `visit` also gets the failures, and ends the checks by returning one.
+async fn visit_files(
+    files: &[(&SavedLog<'_>, &SavedFile)],
+    until: Option<i64>,
+    reporter: &dyn Reporter,
+    mut visit: impl FnMut(Result<FileCheckResult, Error>) -> Result<(), Error>,
+) -> Result<(), Error> {
     let total_bytes = files.iter().map(|(_, file)| file.bytes).sum();
     let mut checked_bytes = 0;
     let display = reporter.progress("checking");
-    let checks = stream::iter(files).map(|(log, file)| async move {
-        log.check(file, until).await.map(|checked| (checked, file.bytes))
-    });
-    let checked = checks.in_order(CONCURRENT_FILES_MAX).map_ok(|(checked, bytes)| {
+    let checks = stream::iter(files)
+        .map(|(log, file)| async move { (log.check(file, until).await, file.bytes) });
+    let checked = checks.in_order(CONCURRENT_FILES_MAX).map(|(checked, bytes)| {
         checked_bytes += bytes;
         display.set_message(format!("checked {} of {}", Size(checked_bytes), Size(total_bytes)));
-        visit(checked);
+        visit(checked)
     });
     checked.try_collect().await
 }
@@ -313,9 +378,14 @@ async fn newest_complete(
     topics: &[TopicName],
     reporter: &dyn Reporter,
 ) -> Result<Snapshot, Error> {
-    let mut subset = None;
+    let mut subset: Option<Snapshot> = None;
     for name in Snapshot::names(storage).await?.iter().rev() {
-        let add_hint = |failure: Error| failure.hint("select an earlier backup with --snapshot");
+        // An unreadable backup is never skipped. Even behind a newer subset it may be the backup of
+        // the whole cluster, and a restore of the subset would then succeed with topics missing.
+        let add_hint = |failure: Error| {
+            let hint = unreadable_hint(storage, name, failure.kind, subset.as_ref());
+            failure.hint(hint)
+        };
         let snapshot = Snapshot::read(storage, name).await.map_err(add_hint)?;
         let has_topics = topics.iter().all(|topic| snapshot.topics.contains_key(topic.as_str()));
         if !snapshot.is_complete {
@@ -332,4 +402,48 @@ async fn newest_complete(
     subset.ok_or_else(|| {
         Error::new(ErrorKind::NotFound, format!("{} has no complete backup", storage.name()))
     })
+}
+
+/// Returns the way past the unreadable backup `name`. `subset` is the newest complete backup after
+/// it, which was created with `--topics`.
+fn unreadable_hint(
+    storage: &Storage,
+    name: &str,
+    kind: ErrorKind,
+    subset: Option<&Snapshot>,
+) -> String {
+    let Some(newest) = subset.map(Snapshot::name) else {
+        return "select an earlier backup with --snapshot".to_owned();
+    };
+    let hint = format!(
+        "this older backup may have the whole cluster, and the newest complete one has only some \
+         topics; select that one with --snapshot {newest}"
+    );
+    if kind == ErrorKind::Corrupt {
+        format!("{hint}, or move {SNAPSHOTS_DIR}/{name}.json out of {}", storage.name())
+    } else {
+        hint
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn problems_beyond_the_limit_are_counted() {
+        for (count, lines, last) in [
+            (0, 0, None),
+            (2, 2, Some("1")),
+            (PROBLEMS_MAX, PROBLEMS_MAX, Some("99")),
+            (PROBLEMS_MAX + 2, PROBLEMS_MAX + 1, Some("and 2 more problems")),
+        ] {
+            let mut problems = Problems::default();
+            for number in 0..count {
+                problems.add(Error::new(ErrorKind::Corrupt, number.to_string()));
+            }
+            let message = problems.into_failure().map(|it| it.message).unwrap_or_default();
+            assert_eq!((message.lines().count(), message.lines().last()), (lines, last));
+        }
+    }
 }

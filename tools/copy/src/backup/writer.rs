@@ -1,12 +1,12 @@
 //! Writes the files of one partition.
 //!
-//! The files of an earlier backup are reused only if the partition still contains exactly their
-//! records. If a recovery has replaced the end of the log, or the partition has been compacted
-//! since, the partition is read again from its start, and only the files whose content changed are
-//! written.
+//! The files of an earlier backup are reused only if they are intact, and the partition still
+//! contains exactly their records. If a recovery has replaced the end of the log, or the partition
+//! has been compacted since, the partition is read again from its start, and only the files whose
+//! content changed are written.
 
 use super::merge;
-use super::snapshot::{Fingerprint, SavedFile, SavedPartition, SavedTransactions};
+use super::snapshot::{Fingerprint, SavedFile, SavedPartition, SavedTransactions, Undecided};
 use crate::error::{Error, ErrorKind};
 use crate::report::Reporter;
 use crate::transfer::batch::{self, is_dense, span};
@@ -22,7 +22,7 @@ use bytes::Bytes;
 use futures::{TryStreamExt, stream};
 use parking_lot::Mutex;
 use planted::planted;
-use protocol::api::{PartitionHistory, TransactionSpans};
+use protocol::api::{MomentEnds, PartitionHistory, TransactionSpans};
 use protocol::batch::RecordBatch;
 use server_core::tasks::blocking;
 use sha2::{Digest, Sha256};
@@ -47,7 +47,7 @@ const UNCHECKED_BYTES: usize = 21;
 /// Writes the partitions of one backup.
 pub(super) struct BackupWriter<'a> {
     storage: &'a Storage,
-    /// The files that are already stored, and are not written again.
+    /// The files that are already stored. The intact ones are not written again.
     existing: &'a Listing,
     reporter: &'a dyn Reporter,
     file_permits: Semaphore,
@@ -62,6 +62,8 @@ pub(super) struct PartitionSaveJob<'a> {
     /// The partition's high watermark when the backup started, or `None` to save all that it has
     /// when its turn comes.
     pub(super) target_end: Option<u64>,
+    /// The partition at the backup's moment. It then ends exactly at `target_end`.
+    pub(super) moment: Option<MomentEnds>,
     /// When the wait for open transactions began.
     pub(super) created_at: Instant,
     pub(super) is_compacted_only: bool,
@@ -73,6 +75,21 @@ pub(super) struct PartitionSaveJob<'a> {
     pub(super) saved: Mutex<SavedPartition>,
     /// The damaged offsets that the files skip.
     pub(super) lost: Mutex<Vec<Range<u64>>>,
+}
+
+impl PartitionSaveJob<'_> {
+    /// Returns whether compaction has passed the moment during the backup, so that the files may
+    /// show records of a transaction that was open or had not begun then.
+    pub(super) fn has_overrun(&self) -> bool {
+        let saved = self.saved.lock();
+        let (Some(moment), Some(transactions)) = (self.moment, &saved.transactions) else {
+            return false;
+        };
+        let has_later_commits = transactions.commits_end > moment.high_watermark;
+        let is_flattened = transactions.unmarked_below > moment.last_stable_offset;
+        (has_later_commits && saved.next > moment.high_watermark.max(saved.log_start))
+            || (is_flattened && (has_later_commits || transactions.undecided.is_some()))
+    }
 }
 
 /// The reason why a partition was not saved.
@@ -89,6 +106,7 @@ pub(super) enum PartitionSaveError {
 /// Reads a partition file by file.
 struct Reader<'a> {
     job: &'a PartitionSaveJob<'a>,
+    log: RemoteLog<'a>,
     /// The partition's state after the last file that was read, with an empty file list.
     state: SavedPartition,
     end: u64,
@@ -185,6 +203,7 @@ impl<'a> BackupWriter<'a> {
         let horizon = TombstoneHorizon::of(&history);
         let mut reader = Reader {
             job,
+            log: job.log.clone(),
             state,
             end,
             target_end: target_end.min(history.ends.high_watermark),
@@ -218,6 +237,7 @@ impl<'a> BackupWriter<'a> {
         mut saved: SavedPartition,
         history: &History,
     ) -> Result<SavedPartition, Error> {
+        saved.drop_undecided();
         let name = job.log.name();
         let log_start = history.ends.log_start_offset;
         let compaction = history.compaction_decided;
@@ -252,11 +272,15 @@ impl<'a> BackupWriter<'a> {
             saved.files.clear();
         }
         saved.files.retain(|file| file.next > log_start);
-        let intact = saved
-            .files
-            .iter()
-            .take_while(|it| it.is_listed(self.existing, &it.path(&job.directory)));
-        saved.files.truncate(intact.count());
+        let mut intact = 0;
+        for file in &saved.files {
+            let _permit = self.file_permits.acquire().await.expect("the semaphore is never closed");
+            if !self.is_intact(job, file).await {
+                break;
+            }
+            intact += 1;
+        }
+        saved.files.truncate(intact);
         if saved.files.first().is_some_and(|file| file.first > log_start) {
             saved.files.clear();
         }
@@ -271,13 +295,15 @@ impl<'a> BackupWriter<'a> {
             saved.files.clear();
         }
         if saved.files.is_empty() {
-            saved.transactions = Some(SavedTransactions::default());
+            saved.transactions =
+                Some(SavedTransactions { settled_end: Some(0), ..SavedTransactions::default() });
         }
         let next = saved.files.last().map_or(log_start, |file| file.next);
         let is_settled = compaction == history.compaction_applied || !saved.files.is_empty();
         Ok(SavedPartition {
             gaps: None,
             fork: None,
+            moment_end: None,
             log_start,
             next,
             is_complete: false,
@@ -290,6 +316,24 @@ impl<'a> BackupWriter<'a> {
             names_schemas: saved.names_schemas && !saved.files.is_empty(),
             files: saved.files,
         })
+    }
+
+    /// Returns whether a file is stored with its checksum. One that cannot be read is not.
+    async fn is_intact(&self, job: &PartitionSaveJob<'_>, file: &SavedFile) -> bool {
+        let path = file.path(&job.directory);
+        if !file.is_listed(self.existing, &path) {
+            return false;
+        }
+        let Ok(content) = self.storage.read(&path).await else { return false };
+        let digest = blocking(move || format!("{:x}", Sha256::digest(&content))).await;
+        let is_intact = digest.is_ok_and(|digest| digest == file.sha256);
+        let warning =
+            format!("{}/{path} is damaged; saving its records again", self.storage.name());
+        let mut warnings = self.warnings.lock();
+        if !is_intact && !warnings.contains(&warning) {
+            warnings.push(warning);
+        }
+        is_intact
     }
 
     /// Replaces the last files of an earlier backup with one, if there are enough short ones.
@@ -350,7 +394,7 @@ impl<'a> BackupWriter<'a> {
         let (sha256, chunks) = hashed.await.map_err(|error| storage_error(error.to_string()))?;
         let saved = SavedFile::new(offsets.start, offsets.end, bytes, sha256);
         let path = saved.path(&job.directory);
-        if !saved.is_listed(self.existing, &path) {
+        if !self.is_intact(job, &saved).await {
             self.storage
                 .write(&path, coalesce(chunks))
                 .await
@@ -377,7 +421,7 @@ impl Reader<'_> {
         if next < self.end {
             return Ok(true);
         }
-        if self.state.stable_end() >= self.target_end {
+        if self.job.moment.is_some() || self.state.stable_end() >= self.target_end {
             return Ok(false);
         }
         if next >= self.source_stable {
@@ -388,11 +432,27 @@ impl Reader<'_> {
         Ok(next < self.end)
     }
 
+    /// Continues up to the moment, if an open transaction has stopped the reader before it. Returns
+    /// whether it has.
+    fn pass_open_transaction(&mut self) -> bool {
+        let from = self.state.next;
+        let is_stopped = self.job.moment.is_some() && from < self.target_end;
+        let Some(transactions) = self.state.transactions.as_mut().filter(|_| is_stopped) else {
+            return false;
+        };
+        let (unfinished, settled_end) = (transactions.unfinished.clone(), transactions.settled_end);
+        transactions.undecided = Some(Undecided { from, unfinished, settled_end });
+        self.log = self.log.with_undecided();
+        (self.end, self.fetch_offset) = (self.target_end, from);
+        self.batches.clear();
+        true
+    }
+
     async fn next_file<'s>(
         &mut self,
         permits: &'s Semaphore,
     ) -> Result<Option<PendingBackupFile<'s>>, PartitionSaveError> {
-        if !self.has_more().await? {
+        if !self.has_more().await? && !self.pass_open_transaction() {
             return Ok(None);
         }
         let permit = permits.acquire().await.expect("the semaphore is never closed");
@@ -409,6 +469,9 @@ impl Reader<'_> {
                     if let Some(transactions) = &mut self.state.transactions {
                         transactions.has_batches |= batch.is_transactional();
                         transactions.unfinished.follow(&batch);
+                        if batch.is_control() || !batch.is_transactional() {
+                            transactions.settled_end = Some(span(&batch).end);
+                        }
                     }
                     self.state.next = span(&batch).end;
                     bytes += batch::total_bytes(std::slice::from_ref(&batch));
@@ -462,7 +525,7 @@ impl Reader<'_> {
 
     /// Reads a page. Offsets of which the cluster has no copy left become a page without records.
     async fn read(&mut self, from: u64) -> Result<(Page, History), Error> {
-        let lost = match read_with_history(&self.job.log, from).await {
+        let lost = match read_with_history(&self.log, from).await {
             Ok(read) => return Ok(read),
             Err(error) => error.lost_offsets().filter(|it| it.contains(&from)).ok_or(error)?,
         };

@@ -17,7 +17,8 @@ use client::{AccessRule, Client, Commit, QuotaEntry};
 use protocol::api::InventoryTopic;
 use protocol::{PartitionId, TopicPartition};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use uuid::Uuid;
 
 /// The declared configuration of a cluster. `Count` is optional in a file that a user has written.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,6 +110,45 @@ impl Declaration {
         Ok(hidden.map(describe).collect())
     }
 
+    /// Omits the replication factors that nobody chose, because applying one would choose it.
+    pub async fn without_unchosen_factors(
+        self,
+        client: &Client,
+    ) -> Result<Declaration<Option<u32>>, Error> {
+        let remote = RemoteCluster::connect(client).await?;
+        let unchosen: BTreeSet<String> =
+            remote.inventory().await?.unchosen_factors.into_iter().collect();
+        let Self {
+            topics,
+            queues,
+            settings,
+            users,
+            access_rules,
+            quotas,
+            offsets,
+            offset_metadata,
+        } = self;
+        let declare = |(name, topic): (String, TopicDeclaration)| {
+            let declared = TopicDeclaration {
+                partitions: Some(topic.partitions),
+                replication_factor: (!unchosen.contains(&name)).then_some(topic.replication_factor),
+                config: topic.config,
+            };
+            (name, declared)
+        };
+        let topics = topics.into_iter().map(declare).collect();
+        Ok(Declaration {
+            topics,
+            queues,
+            settings,
+            users,
+            access_rules,
+            quotas,
+            offsets,
+            offset_metadata,
+        })
+    }
+
     /// Adds a topic. Fails if the user may not read its settings.
     pub(crate) fn add_topic(&mut self, topic: &InventoryTopic) -> Result<(), Error> {
         let declared = TopicDeclaration {
@@ -135,6 +175,15 @@ impl Declaration {
     /// Adds the offsets that groups have committed in these topics.
     pub(crate) fn add_offsets(&mut self, topics: &[InventoryTopic], committed: Offsets) {
         let names: BTreeMap<_, _> = topics.iter().map(|topic| (topic.id, &topic.name)).collect();
+        self.add_named_offsets(&names, committed);
+    }
+
+    /// Adds the offsets that groups have committed in the topics whose ids `names` has.
+    pub(crate) fn add_named_offsets(
+        &mut self,
+        names: &BTreeMap<Uuid, &String>,
+        committed: Offsets,
+    ) {
         for ((group, topic_id, partition), (offset, metadata)) in committed.rows {
             let Some(&topic) = names.get(&topic_id) else { continue };
             if !metadata.is_empty() {

@@ -150,6 +150,7 @@ impl<'a> KafkaLog<'a> {
         // wait for any.
         let unmarked_below = if self.tombstones_kept.is_some() { u64::MAX } else { 0 };
         Ok(Page {
+            undecided_from: None,
             batches: flatten_below(read.batches, unmarked_below),
             log_start,
             next: read.next,

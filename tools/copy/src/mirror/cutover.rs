@@ -4,6 +4,7 @@
 //! reports of a running mirror, whose other topics may be hours behind.
 
 use super::activity::{Snapshot, end_offsets};
+use super::diverged::{LaterOffsets, delete_offsets, later_offsets_failure, rewind_plan};
 use super::engine::{Mode, Options};
 use super::failures::combine_failures;
 use super::losses::Account;
@@ -22,11 +23,8 @@ use crate::transfer::queue_plan::QueueCopyMode;
 use crate::transfer::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
 use crate::transfer::session::SessionOptions;
 use crate::transfer::source::TopicPattern;
-use client::Call;
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::api::{CopyKind, ImportMode, InventoryTopic, MirrorState};
-use protocol::path::segment;
-use reqwest::Method;
 use server_core::registry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -37,21 +35,6 @@ use tokio::time::{Instant, sleep};
 pub(super) const QUIET_PERIOD: Duration = Duration::from_secs(2);
 /// The interval between two checks of the copies.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-/// The maximum number of partitions whose offsets one request deletes.
-const DELETED_OFFSETS_MAX: usize = 20;
-
-/// The cutover policy for a group whose offsets in the target are later than those in Kafka, or no
-/// longer exist there.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LaterOffsets {
-    /// The cutover fails, because only the user knows which side is right.
-    Refuse,
-    /// The group was reset or deleted in Kafka, so it gets Kafka's offsets.
-    Rewind,
-    /// The group has consumed in the target, so it keeps its offsets.
-    Keep,
-}
 
 /// The cutover of some topics.
 pub(super) struct Cutover<'a> {
@@ -162,11 +145,9 @@ impl Cutover<'_> {
             if self.may_repeat_jobs {
                 self.reporter.warn(&message);
             } else {
-                failures.push(
-                    Error::new(ErrorKind::Conflict, message).hint(
-                        "let its workers finish all jobs in the source, or pass --repeat-jobs",
-                    ),
-                );
+                failures.push(Error::new(ErrorKind::Conflict, message).hint(
+                    "let its workers finish all jobs in the source, or pass --accept-loss offsets",
+                ));
             }
         }
         combine_failures(failures)
@@ -283,19 +264,14 @@ impl Cutover<'_> {
         let later = commits.iter().filter(|(key, (offset, _))| {
             current.get(*key).is_some_and(|(current, _)| current > offset)
         });
-        let later = later.map(|((group, ..), _)| group).chain(deleted.keys());
-        let later: BTreeSet<String> = later.map(|group| format!("{group:?}")).collect();
+        let rewound: BTreeSet<&String> = later.map(|((group, ..), _)| group).collect();
+        if self.later_offsets == LaterOffsets::Rewind {
+            self.reporter.plan(&rewind_plan(&rewound, &deleted.keys().collect()))?;
+        }
+        let later: BTreeSet<String> = rewound.into_iter().chain(deleted.keys()).cloned().collect();
         let mode = match self.later_offsets {
             LaterOffsets::Refuse if !later.is_empty() => {
-                let groups = Vec::from_iter(later).join(", ");
-                let message = format!(
-                    "these groups have offsets in the target that are later than in the source, or that \
-                     the source lacks: {groups}"
-                );
-                return Err(Error::new(ErrorKind::Conflict, message).hint(
-                    "pass --later-offsets rewind if they were reset or deleted in the source, or --later-offsets \
-                     keep if they have consumed in the target",
-                ));
+                return Err(later_offsets_failure(later));
             }
             _ if self.dry_run => ImportMode::Validate,
             LaterOffsets::Rewind => ImportMode::Replace,
@@ -309,13 +285,8 @@ impl Cutover<'_> {
             ));
         }
         check_rejected(&rejected)?;
-        for (group, partitions) in deleted.iter().filter(|_| mode == ImportMode::Replace) {
-            for chunk in partitions.chunks(DELETED_OFFSETS_MAX) {
-                let path =
-                    format!("/v1/groups/{}/offsets?partitions={}", segment(group), chunk.join(","));
-                let call = Call::new(Method::DELETE, path).repeatable();
-                self.target.retry(|| self.target.client().call(&call)).await?;
-            }
+        if mode == ImportMode::Replace {
+            delete_offsets(self.target, &deleted).await?;
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 //! mirroring and `--once`.
 
 use super::hidden::Hidden;
+use super::markers::Rounds;
 use super::progress::Progress;
 use super::schemas::SchemaBarrier;
 use super::source::{Source, SourceLog, SourceView};
@@ -105,6 +106,7 @@ pub(super) struct Mirror<'a> {
     pub(super) target: watch::Sender<Option<Arc<TargetView>>>,
     pub(super) reporter: &'a dyn Reporter,
     pub(super) schemas: SchemaBarrier,
+    pub(super) rounds: Rounds,
     progress: Mutex<Progress>,
     /// The caveats that were reported: at most one per partition, group and cluster.
     caveats: Mutex<BTreeSet<String>>,
@@ -130,6 +132,7 @@ impl<'a> Mirror<'a> {
             reporter,
             progress: Mutex::new(Progress::new(Instant::now())),
             schemas: SchemaBarrier::default(),
+            rounds: Rounds::default(),
             caveats: Mutex::default(),
             poll_permits: Semaphore::new(1),
             plan_permits: Semaphore::new(CONCURRENT_REQUESTS_MAX),
@@ -286,8 +289,12 @@ impl<'a> Mirror<'a> {
     ) -> Result<Vec<PartitionCopy<'l, SourceLog<'l>>>, Error> {
         let _permit = self.plan_permits.acquire().await;
         let id = self.session.apply(plan).await?;
+        for (number, partition) in (0..).zip(&plan.partitions) {
+            self.rounds.record_end((plan.source.id, number), partition.end);
+        }
         let ends = plan.partitions.iter().map(PartitionPlan::stable_end).collect();
-        self.progress().topic(plan.source.name.as_str()).start(plan.source.id, id, ends);
+        let log_ends = plan.partitions.iter().map(|partition| partition.end).collect();
+        self.progress().topic(plan.source.name.as_str()).start(plan.source.id, id, ends, log_ends);
         Ok(PartitionCopy::all(self.session, plan, id, logs))
     }
 
@@ -329,10 +336,13 @@ impl<'a> Mirror<'a> {
             }
             Box::pin(self.schemas.wait(self.source, &self.progress)).await
         };
+        let place = copy.source().place;
+        copy.markers_held_from = self.rounds.held_from(place);
         let outcome = Box::pin(copy.step(await_schemas)).await?;
         drop(permit);
         let number = usize::try_from(partition.0).unwrap_or(usize::MAX);
-        self.progress().advance(topic.as_str(), number, copy.stable_end(), &outcome);
+        self.progress().advance(topic.as_str(), number, (copy.stable_end(), copy.end()), &outcome);
+        self.rounds.record_end(place, copy.end());
         if let Some(caveat) = &outcome.caveat {
             self.warn_once(caveat);
         }

@@ -12,20 +12,22 @@ use super::hidden::Hidden;
 use super::losses::Account;
 use super::offsets::OffsetFollower;
 use super::queues::QueueFollower;
+use super::rounds;
 use super::source::SourceLog;
 use super::sync::plan_cluster_state;
 use crate::error::{Error, ErrorKind};
 use crate::text::pluralize;
 use crate::transfer::cluster_state::ClusterWideState;
 use crate::transfer::log::{ClusterLog, Log};
+use crate::transfer::moment::Moment;
 use crate::transfer::offsets::{self, Offsets};
-use crate::transfer::partition::PartitionCopy;
+use crate::transfer::partition::{CopyStepOutcome, PartitionCopy};
 use crate::transfer::plan::{TopicPlan, copy_changes, is_promoted};
-use crate::transfer::remote::is_deleted;
+use crate::transfer::remote::{RemoteCluster, is_deleted};
 use client::Backoff;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, stream};
-use protocol::api::{CopyState, InventoryTopic};
+use protocol::api::{CopyState, InventoryTopic, RoundState};
 use server_core::fan_out::join_all;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -38,6 +40,8 @@ use tokio::time::{Instant, sleep, timeout};
 const SOURCE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The minimum delay between syncs of group offsets.
 const OFFSET_SYNC_INTERVAL: Duration = Duration::from_millis(500);
+/// The number of attempts to take a moment, after which its failure is reported.
+const MOMENT_ATTEMPTS_MAX: u32 = 3;
 /// The factor by which both are longer for Kafka, where a round takes requests to every broker or
 /// for every group.
 const KAFKA_INTERVAL_FACTOR: u32 = 4;
@@ -66,6 +70,7 @@ pub(super) async fn run(mirror: &Mirror<'_>) -> Result<(), Error> {
     let target = mirror.poll_target(Instant::now()).await?;
     Box::pin(check_promoted(mirror, &topics, &target)).await?;
     plan_cluster_state(mirror, &target, &ClusterWideState::default()).await?;
+    mirror.rounds.hold_markers(has_rounds(mirror));
     tokio::select! {
         () = follow_topics(mirror, topics) => {}
         never = follow_offsets(mirror) => match never {},
@@ -96,6 +101,41 @@ async fn check_promoted(
     let mut account = Account::new(mirror.source, mirror.session.target());
     account.check_promoted(&topics.iter().map(|topic| topic.name.as_str()).collect()).await?;
     account.settle(mirror.reporter)
+}
+
+fn has_rounds(mirror: &Mirror<'_>) -> bool {
+    mirror.source.ottla().is_some_and(RemoteCluster::has_moments)
+        && mirror.session.target().has_moments()
+}
+
+/// Takes the moment of the next round, unless the source has none.
+async fn take_moment(mirror: &Mirror<'_>) -> Result<Option<Moment>, Error> {
+    let Some(cluster) = mirror.source.ottla().filter(|_| has_rounds(mirror)) else {
+        return Ok(None);
+    };
+    mirror.rounds.hold_markers(true);
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        match Moment::take(cluster).await {
+            Ok(mut moment) => {
+                moment.offsets.rows.retain(|(group, ..), _| mirror.source.has_group(group));
+                return Ok(Some(moment));
+            }
+            // The source is itself the copy of a cluster without moments.
+            Err(failure) if failure.kind == ErrorKind::Conflict => {
+                rounds::report(mirror, |round| round.state = RoundState::Unknown).await?;
+                mirror.rounds.hold_markers(false);
+                return Ok(None);
+            }
+            Err(_) if attempts < MOMENT_ATTEMPTS_MAX => sleep(SOURCE_POLL_INTERVAL).await,
+            Err(failure) => {
+                // A new controller of the target must still learn that the copies are whole.
+                drop(rounds::report(mirror, |_| {}).await);
+                return Err(failure);
+            }
+        }
+    }
 }
 
 fn source_interval(mirror: &Mirror<'_>, interval: Duration) -> Duration {
@@ -336,6 +376,10 @@ async fn follow_partition(
             mirror.reporter.note(&format!("topic {topic}: recovered"));
         }
         match result {
+            Ok(CopyStepOutcome { held_marker: Some(_), .. }) => {
+                backoff = None;
+                mirror.rounds.await_release(copy.source().place, copy.end()).await;
+            }
             Ok(_) if copy.end() > previous_end => backoff = None,
             // No records were copied, so the last poll of the source may be stale. Avoid a busy
             // loop.
@@ -360,7 +404,11 @@ async fn follow_offsets(mirror: &Mirror<'_>) -> Infallible {
     loop {
         let start = Instant::now();
         let round = async {
-            let source = mirror.source.offsets().await?;
+            let moment = take_moment(mirror).await?;
+            let source = match &moment {
+                Some(moment) => moment.offsets.clone(),
+                None => mirror.source.offsets().await?,
+            };
             if std::mem::replace(&mut hidden, source.hidden_groups) == 0 && hidden > 0 {
                 let groups = pluralize(hidden, "consumer group");
                 mirror
@@ -374,10 +422,18 @@ async fn follow_offsets(mirror: &Mirror<'_>) -> Infallible {
                     Some(cached) => target.insert(cached),
                     None => target.insert((start, offsets::read(mirror.session.target()).await?)),
                 };
-            follower.sync(mirror, source, start, committed).await
+            match moment {
+                Some(moment) => follower.sync_moment(mirror, moment, start, committed).await,
+                None => follower.sync(mirror, source, start, committed).await,
+            }
         };
         report(mirror, "group offsets", Box::pin(round).await);
-        pace(start, source_interval(mirror, OFFSET_SYNC_INTERVAL)).await;
+        if has_rounds(mirror) {
+            // The transactions wait for the next round, so a long one must not delay it further.
+            tokio::time::sleep_until(start + OFFSET_SYNC_INTERVAL).await;
+        } else {
+            pace(start, source_interval(mirror, OFFSET_SYNC_INTERVAL)).await;
+        }
     }
 }
 
@@ -408,7 +464,15 @@ async fn follow_target(mirror: &Mirror<'_>) -> Infallible {
                 return Ok(());
             }
             let (plan, source) = plan_cluster_state(mirror, &target, &previous).await?;
-            plan.apply(mirror.session.target()).await?;
+            let cluster = mirror.session.target();
+            let applied = plan.apply_settings(cluster, mirror.source.may_lose_offsets()).await;
+            // A refused setting must not hold back the revocation of a user or an ACL.
+            plan.apply_access(cluster).await?;
+            if let Err(error) = applied {
+                let settings = std::mem::take(&mut previous.settings);
+                previous = ClusterWideState { settings, ..source };
+                return Err(error);
+            }
             if plan.lines.iter().any(|line| !line.starts_with('!') || !printed.contains(line)) {
                 drop(mirror.reporter.plan(&plan.lines));
             }

@@ -16,6 +16,8 @@ use crate::transfer::log::{Cursor, Log, RemoteLog};
 use crate::transfer::offsets::{self, Offsets};
 use crate::transfer::plan::is_promoted;
 use crate::transfer::remote::RemoteCluster;
+use crate::transfer::source::parse_topic_name;
+use client::PartitionId;
 use protocol::api::{Inventory, InventoryTopic};
 use protocol::guard::Verdict;
 use serde::Serialize;
@@ -273,7 +275,7 @@ impl<'a> Account<'a> {
         Ok(())
     }
 
-    /// Finds the promoted topics among `names` to which a client has written in the source since.
+    /// Finds the promoted topics among `names` that lack records of the source.
     pub(super) async fn check_promoted(&mut self, names: &BTreeSet<&str>) -> Result<(), Error> {
         let copies = self.target.inventory().await?.topics;
         let copies: BTreeMap<&String, _> = copies.iter().map(|copy| (&copy.name, copy)).collect();
@@ -283,14 +285,40 @@ impl<'a> Account<'a> {
         for topic in topics {
             let Some(copy) = copies.get(&topic.name) else { continue };
             if Box::pin(self.has_grown(topic, copy)).await? {
-                self.add(LossKind::Records, format!(
-                    "topic {0} has received records in {source} since its promotion; unless clients have written to \
-                     it here, mirror it again with --adopt {0}",
-                    copy.name
-                ));
+                let name = &copy.name;
+                let advice = if Box::pin(self.has_cut(copy)).await? {
+                    "no mirror can continue the copy, because it has aborted transactions that were \
+                     copied in part; copy those records yourself or, unless clients have written to \
+                     it here, delete the topic here and mirror it again"
+                        .to_owned()
+                } else {
+                    format!(
+                        "unless clients have written to it here, mirror it again with --adopt {name}"
+                    )
+                };
+                self.add(
+                    LossKind::Records,
+                    format!("topic {name} has records in {source} that its promoted copy lacks; {advice}"),
+                );
             }
         }
         Ok(())
+    }
+
+    /// Returns whether a promoted copy has aborted transactions that it had only in part, or is
+    /// about to. Its abort markers take offsets that the source uses for other records.
+    async fn has_cut(&self, copy: &InventoryTopic) -> Result<bool, Error> {
+        let name = parse_topic_name(&copy.name)?;
+        for number in (0..).take(copy.partitions.len()) {
+            let history = self.target.history(&name, PartitionId(number), false).await?;
+            if history
+                .transactions
+                .is_some_and(|it| it.cut.is_some() || it.copied.stable_offset().is_some())
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     async fn has_grown(&self, topic: InventoryTopic, copy: &InventoryTopic) -> Result<bool, Error> {

@@ -12,6 +12,8 @@
 //!   visibility the losses that missing permissions would hide
 //!   follow    the tasks of a running mirror
 //!   schemas   when records with a schema id are safe to copy
+//!   rounds    copies transactions one moment at a time
+//!   diverged  the groups that are ahead of the source
 //!   offsets   when group offsets are safe to copy
 //!   sync      commits them, and copies users, ACLs and quotas
 //!   queues    the settings, topics and start offsets of queues
@@ -20,6 +22,7 @@
 //!   status    the state of the copies, as the target reports it
 //!   promote   fails over to the copies
 //!   promotion_guards its decisions about each copy
+//!   wholeness its check that no transaction is split
 //!   cutover   its checks and last steps for a Kafka source
 //!   activity  the clients that still use such a source
 //!   verify    compares the copies with the source
@@ -29,12 +32,14 @@ mod activity;
 mod backlog;
 mod cutover;
 mod display;
+mod diverged;
 mod dry_run;
 mod engine;
 mod failures;
 mod follow;
 mod hidden;
 mod losses;
+mod markers;
 mod offsets;
 mod once;
 mod progress;
@@ -43,6 +48,7 @@ mod promotion_guards;
 mod queues;
 mod readiness;
 mod revocations;
+mod rounds;
 mod run;
 mod schemas;
 mod source;
@@ -52,8 +58,9 @@ mod sync;
 mod throttle;
 mod verify;
 mod visibility;
+mod wholeness;
 
-pub use cutover::LaterOffsets;
+pub use diverged::LaterOffsets;
 pub use dry_run::MirrorDryRun;
 pub use engine::{Mode, Options};
 pub use progress::Totals;

@@ -4,17 +4,22 @@
 //! Until then, a group keeps its earlier offsets in the target. A group without any gets the log
 //! start offsets, so that it does not start at the end after a failover.
 
+use super::diverged::{self, Pairs};
 use super::engine::Mirror;
+use super::rounds::{self, Copied};
 use super::source::SourceLog;
-use super::sync::{CopiedEnds, copied_ends, pending_commits, sync_offsets};
+use super::sync::{
+    CopiedEnds, commit_offsets, copied_ends, desired_commits, pending_commits, sync_offsets,
+};
 use crate::error::Error;
 use crate::text::first_names;
 use crate::transfer::cut::PartitionCut;
 use crate::transfer::log::Log;
+use crate::transfer::moment::Moment;
 use crate::transfer::offsets::Offsets;
 use crate::transfer::remote::CONCURRENT_REQUESTS_MAX;
 use futures::{StreamExt, TryStreamExt, stream};
-use protocol::api::InventoryTopic;
+use protocol::api::{DIVERGED_GROUPS_MAX, InventoryTopic, RoundState};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -41,10 +46,98 @@ pub(super) struct OffsetFollower {
     /// The offsets that wait for their output. Newer ones do not replace them, or a mirror that
     /// lags would commit none.
     waiting: Option<Reading>,
+    rewinds: diverged::Follower,
+    /// The groups that had diverged in the previous round, so that each is logged once.
+    diverged: Vec<String>,
+    /// The moment of the previous round, without its offsets.
+    previous: Option<Moment>,
+    /// Since when no round has been complete, and whether that was reported.
+    stalled: Option<(Instant, bool)>,
 }
 
 impl OffsetFollower {
-    /// Commits the offsets whose output is copied. `source` was read at `read_at`.
+    /// Copies the transactions of a moment, and then its offsets. It was taken after `read_at`.
+    pub(super) async fn sync_moment(
+        &mut self,
+        mirror: &Mirror<'_>,
+        moment: Moment,
+        read_at: Instant,
+        target: &mut Offsets,
+    ) -> Result<(), Error> {
+        let ends = Moment { offsets: Offsets::default(), ..moment.clone() };
+        let previous = self.previous.replace(ends);
+        let outcome = Box::pin(rounds::copy_moment(mirror, &moment, previous.as_ref())).await?;
+        let (state, reason) = match outcome {
+            Copied::Whole => (RoundState::Whole, None),
+            Copied::Without(topics) => {
+                (RoundState::Unknown, Some(format!("{} cannot be copied", first_names(&topics))))
+            }
+            Copied::Nothing(reason) => (mirror.rounds.report.lock().state, Some(reason)),
+        };
+        let mut copies = copied_ends(mirror);
+        if let Some(reason) = reason {
+            let (since, is_reported) = self.stalled.get_or_insert((read_at, false));
+            if since.elapsed() >= WARN_AFTER && !std::mem::replace(is_reported, true) {
+                mirror.reporter.warn(&format!(
+                    "transactions and group offsets are not advanced, because {reason}"
+                ));
+            }
+            rounds::report(mirror, |round| round.state = state).await?;
+            let topics = mirror.source.poll(mirror.options.is_selected).await?.topics;
+            let starts = start_offsets(moment.offsets, &topics, target, &copies);
+            self.commit(mirror, starts, &copies, target).await?;
+            return Ok(());
+        }
+        self.stalled = None;
+        // A promotion aborts the unfinished transactions, which makes the whole log readable.
+        for (id, (_, ends)) in &mut copies {
+            (0..).zip(ends).for_each(|(number, end)| *end = mirror.rounds.end((*id, number)));
+        }
+        self.commit(mirror, moment.offsets.clone(), &copies, target).await?;
+        let pairs = Pairs::of_copies(mirror, &copies, |id| Some(moment.topics.get(id)?.0.clone()));
+        let diverged = self.follow_rewinds(mirror, &pairs, &moment.offsets, target).await?;
+        rounds::report(mirror, |round| {
+            (round.state, round.moment_ms) = (state, Some(moment.taken_at_ms));
+            round.diverged_groups = Some(diverged);
+        })
+        .await?;
+        mirror.progress().offsets_synced = read_at;
+        Ok(())
+    }
+
+    async fn commit(
+        &mut self,
+        mirror: &Mirror<'_>,
+        source: Offsets,
+        copies: &CopiedEnds,
+        target: &mut Offsets,
+    ) -> Result<(), Error> {
+        let pending = pending_commits(source.clone(), target, copies);
+        let result = commit_offsets(mirror, pending, target).await;
+        self.rewinds.remember(&desired_commits(source, copies), target);
+        result
+    }
+
+    async fn follow_rewinds(
+        &mut self,
+        mirror: &Mirror<'_>,
+        pairs: &Pairs,
+        source: &Offsets,
+        target: &mut Offsets,
+    ) -> Result<Vec<String>, Error> {
+        let clusters = (mirror.source, mirror.session.target());
+        let diverged = Box::pin(self.rewinds.follow(clusters, pairs, source, target)).await?;
+        let groups: Vec<String> = diverged.into_iter().take(DIVERGED_GROUPS_MAX).collect();
+        let new: Vec<String> =
+            groups.iter().filter(|group| !self.diverged.contains(group)).cloned().collect();
+        if !new.is_empty() {
+            mirror.reporter.warn(&diverged::later_offsets_warning(new));
+        }
+        self.diverged.clone_from(&groups);
+        Ok(groups)
+    }
+
+    /// Follows a source that has no moments. `source` was read at `read_at`.
     pub(super) async fn sync(
         &mut self,
         mirror: &Mirror<'_>,
@@ -52,6 +145,20 @@ impl OffsetFollower {
         read_at: Instant,
         target: &mut Offsets,
     ) -> Result<(), Error> {
+        if mirror.source.ottla().is_some() {
+            let copies = copied_ends(mirror);
+            self.rewinds.remember(&desired_commits(source.clone(), &copies), target);
+            let topics = mirror.source.poll(mirror.options.is_selected).await?.topics;
+            let names: BTreeMap<_, _> = topics.into_iter().map(|it| (it.id, it.name)).collect();
+            let pairs = Pairs::of_copies(mirror, &copies, |id| names.get(id).cloned());
+            // A reading from before a rewind would undo it.
+            self.waiting.take_if(|_| !pairs.ahead(&source, target).is_empty());
+            let diverged = self.follow_rewinds(mirror, &pairs, &source, target).await?;
+            rounds::report(mirror, |round| {
+                (round.state, round.diverged_groups) = (RoundState::Unknown, Some(diverged));
+            })
+            .await?;
+        }
         if pending_commits(source.clone(), target, &copied_ends(mirror)).is_empty() {
             self.waiting = None;
             mirror.progress().offsets_synced = read_at;
@@ -68,7 +175,7 @@ impl OffsetFollower {
         if lacking.is_empty() {
             // A group that the target rejects must not keep the others at this reading.
             let Some(Reading { offsets, read_at, .. }) = self.waiting.take() else { return Ok(()) };
-            sync_offsets(mirror, offsets, target).await?;
+            self.commit(mirror, offsets, &copied_ends(mirror), target).await?;
             mirror.progress().offsets_synced = read_at;
             return Ok(());
         }

@@ -1,12 +1,14 @@
 //! A single pass over the records that the source has when the mirror starts.
 
 use super::display::show_progress;
+use super::diverged;
 use super::engine::Mirror;
 use super::failures::combine_failures;
 use super::hidden::Hidden;
 use super::offsets::{cuts, describe_waiting, start_offsets};
 use super::progress::Totals;
 use super::queues::copy_queues;
+use super::rounds;
 use super::source::SourceLog;
 use super::sync::{copied_ends, pending_commits, plan_cluster_state, sync_offsets};
 use crate::error::{Error, ErrorKind};
@@ -20,8 +22,9 @@ use crate::transfer::remote::is_deleted;
 use crate::transfer::source::with_topic_name;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
-use protocol::api::{InventoryTopic, PartitionEnds};
+use protocol::api::{DIVERGED_GROUPS_MAX, InventoryTopic, PartitionEnds};
 use server_core::registry;
+use std::collections::BTreeSet;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -41,7 +44,8 @@ pub(super) async fn catch_up(mirror: &Mirror<'_>) -> Result<Totals, Error> {
     let target = mirror.poll_target(start).await?;
     let (state_plan, _) = plan_cluster_state(mirror, &target, &ClusterWideState::default()).await?;
     mirror.reporter.plan(&state_plan.lines)?;
-    state_plan.apply(mirror.session.target()).await?;
+    state_plan.apply_settings(mirror.session.target(), mirror.source.may_lose_offsets()).await?;
+    state_plan.apply_access(mirror.session.target()).await?;
     if committed.hidden_groups > 0 {
         let groups = pluralize(committed.hidden_groups, "consumer group");
         mirror.reporter.warn(&format!("skipped {groups}: this user lacks the describe permission"));
@@ -53,6 +57,7 @@ pub(super) async fn catch_up(mirror: &Mirror<'_>) -> Result<Totals, Error> {
     };
 
     failures.extend(Box::pin(copy_offsets(mirror, committed, &topics)).await.err());
+    failures.extend(Box::pin(report_diverged(mirror, &topics)).await.err());
     failures.extend(Box::pin(copy_queues(mirror)).await.unwrap_or_else(|failure| vec![failure]));
     failures.extend(mirror.check_hidden(hidden).err());
     mirror.progress().offsets_synced = start;
@@ -111,9 +116,6 @@ async fn copy_offsets(
     for warning in report.left_out.iter().chain(&report.caveats) {
         mirror.reporter.warn(warning);
     }
-    if committed.rows.is_empty() {
-        return Ok(());
-    }
     for cut in cuts(mirror, &failed) {
         // The failure of the topic is reported already. If it cannot be checked either, it may lack
         // output.
@@ -121,7 +123,11 @@ async fn copy_offsets(
             report.lacking_output.push(cut);
         }
     }
-    let mut target = offsets::read(mirror.session.target()).await?;
+    let is_whole = report.caveats.is_empty() && report.lacking_output.is_empty();
+    let mut target = Offsets::default();
+    if !committed.rows.is_empty() {
+        target = offsets::read(mirror.session.target()).await?;
+    }
     if !report.lacking_output.is_empty() {
         if !pending_commits(committed.clone(), &target, &copies).is_empty() {
             let names: Vec<_> = report.lacking_output.iter().map(|it| it.source.name()).collect();
@@ -129,7 +135,28 @@ async fn copy_offsets(
         }
         committed = start_offsets(committed, topics, &target, &copies);
     }
-    sync_offsets(mirror, committed, &mut target).await
+    sync_offsets(mirror, committed, &mut target).await?;
+    if is_whole && mirror.source.ottla().is_some() {
+        rounds::report(mirror, |round| round.state = protocol::api::RoundState::Whole).await?;
+    }
+    Ok(())
+}
+
+/// Tells the user and the target which groups are ahead of an Ottla source. A single pass cannot
+/// tell a rewind in the source from progress in the target, and a forced promotion knows only the
+/// groups that were reported.
+async fn report_diverged(mirror: &Mirror<'_>, topics: &[InventoryTopic]) -> Result<(), Error> {
+    if mirror.source.ottla().is_none() {
+        return Ok(());
+    }
+    let names: BTreeSet<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
+    let (_, ahead) = diverged::find(mirror.source, mirror.session.target(), &names).await?;
+    let groups: Vec<String> =
+        diverged::groups(&ahead).into_iter().take(DIVERGED_GROUPS_MAX).collect();
+    if !groups.is_empty() {
+        mirror.reporter.warn(&diverged::later_offsets_warning(groups.iter().cloned()));
+    }
+    rounds::report(mirror, |round| round.diverged_groups = Some(groups)).await
 }
 
 async fn copy_topic(

@@ -46,6 +46,9 @@ pub(super) struct TopicProgress {
     pub(super) source_id: Option<Uuid>,
     /// The offset below which each partition of the copy shows all records.
     pub(super) ends: Vec<u64>,
+    /// The end offset of each partition of the copy. It exceeds the one in `ends` while a
+    /// transaction is unfinished there.
+    log_ends: Vec<u64>,
     /// The current error of each partition. The key `None` holds an error of the whole topic.
     pub(super) errors: BTreeMap<Option<usize>, String>,
     pub(super) is_promoted: bool,
@@ -137,12 +140,13 @@ impl Progress {
         }
     }
 
-    /// Records a copied page, after which the partition's copy ends at `end`.
+    /// Records a copied page, after which the partition's copy shows the records below `end`, and
+    /// has those below `log_end`.
     pub(super) fn advance(
         &mut self,
         name: &str,
         partition: usize,
-        end: u64,
+        (end, log_end): (u64, u64),
         outcome: &CopyStepOutcome,
     ) {
         self.totals.records += outcome.records;
@@ -158,6 +162,7 @@ impl Progress {
         topic.missed += outcome.missed.as_ref().map_or(0, |missed| missed.end - missed.start);
         topic.timestamp = outcome.timestamp.filter(|time| *time > 0).or(topic.timestamp);
         topic.ends.get_mut(partition).into_iter().for_each(|stored| *stored = end);
+        topic.log_ends.get_mut(partition).into_iter().for_each(|stored| *stored = log_end);
         topic.errors.remove(&Some(partition));
         topic.drain_copied_polls();
     }
@@ -213,9 +218,16 @@ impl Progress {
 
 impl TopicProgress {
     /// Records that copying starts or resumes from these end offsets.
-    pub(super) fn start(&mut self, source_id: Uuid, target_id: Uuid, ends: Vec<u64>) {
+    pub(super) fn start(
+        &mut self,
+        source_id: Uuid,
+        target_id: Uuid,
+        ends: Vec<u64>,
+        log_ends: Vec<u64>,
+    ) {
         self.ids = Some((source_id, target_id));
         self.source_id = Some(source_id);
+        self.log_ends = log_ends;
         self.ends = ends;
         self.is_promoted = false;
         self.errors.clear();
@@ -234,9 +246,10 @@ impl TopicProgress {
         }
     }
 
-    /// Returns the offsets that the copy lacks in each partition that lags.
+    /// Returns the offsets that the copy lacks in each partition that lags. It does not lack those
+    /// that it has behind an unfinished transaction, because a forced promotion keeps them.
     pub(super) fn lagging(&self) -> impl Iterator<Item = (u32, Range<u64>)> {
-        let ends = self.ends.iter().copied().chain(std::iter::repeat(0));
+        let ends = self.log_ends.iter().copied().chain(std::iter::repeat(0));
         let lacking = self
             .source
             .iter()
@@ -292,16 +305,19 @@ mod tests {
             let topic = progress.topic("t");
             (topic.lag_records(), topic.lag(start, at(10)).as_secs())
         };
-        progress.topic("t").start(Uuid::nil(), Uuid::nil(), vec![0, 0]);
+        progress.topic("t").start(Uuid::nil(), Uuid::nil(), vec![0, 0], vec![0, 0]);
         progress.observe("t", &[ends(0), ends(0)], at(1));
         progress.observe("t", &[ends(5), ends(0)], at(2));
         progress.observe("t", &[ends(9), ends(1)], at(3));
         assert_eq!(lag(&mut progress), (10, 9));
         progress.topic("t").backlogs.insert(0, Backlog { records: 2, below: 5 });
         assert_eq!(lag(&mut progress), (2 + 4 + 1, 9));
-        progress.advance("t", 0, 9, &CopyStepOutcome::default());
+        // Records behind an open transaction are not lacking, but the copy has not caught up.
+        progress.advance("t", 0, (0, 9), &CopyStepOutcome::default());
+        assert_eq!(lag(&mut progress), (1, 9));
+        progress.advance("t", 0, (9, 9), &CopyStepOutcome::default());
         assert_eq!(lag(&mut progress), (1, 8));
-        progress.advance("t", 1, 1, &CopyStepOutcome::default());
+        progress.advance("t", 1, (1, 1), &CopyStepOutcome::default());
         progress.observe("t", &[ends(9), None], at(4));
         assert_eq!(
             lag(&mut progress),

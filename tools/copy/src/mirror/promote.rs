@@ -1,7 +1,8 @@
 //! Fails over to the copies, after checking that they have caught up and that the source is idle.
 
 use super::activity::missing_topic_failure;
-use super::cutover::{Cutover, LaterOffsets, POLL_INTERVAL, QUIET_PERIOD};
+use super::cutover::{Cutover, POLL_INTERVAL, QUIET_PERIOD};
+use super::diverged::{self, LaterOffsets, later_offsets_failure};
 use super::engine::{Mode, Options};
 use super::hidden::Hidden;
 use super::losses::Account;
@@ -10,6 +11,7 @@ use super::queues::queues_on;
 use super::run::{Outcome, run};
 use super::source::{Cluster, LossKind, Source};
 use super::status::status;
+use super::wholeness;
 use crate::error::{Error, ErrorKind};
 use crate::held_back;
 use crate::kafka::{KafkaCluster, is_kafka_cluster};
@@ -39,10 +41,8 @@ pub struct PromotionOptions {
     pub topics: Option<TopicPattern>,
     /// Whether the copies are promoted even if they lack records.
     pub force: bool,
-    /// The policy for groups whose offsets in the target are ahead of a Kafka source.
+    /// The policy for groups whose offsets in the target are ahead of the source.
     pub later_offsets: LaterOffsets,
-    /// Whether share groups are promoted even if their queues deliver finished jobs again.
-    pub may_repeat_jobs: bool,
     /// The kinds of loss that the user has accepted.
     pub accepted: Vec<LossKind>,
     /// Whether only the checks run.
@@ -220,7 +220,7 @@ impl<'a> Promotion<'a> {
             names,
             pattern: self.options.topics.as_ref(),
             later_offsets: self.options.later_offsets,
-            may_repeat_jobs: self.options.may_repeat_jobs,
+            may_repeat_jobs: self.options.accepted.contains(&LossKind::Offsets),
             dry_run: self.options.dry_run,
         };
         cutover.run(stop).await
@@ -261,7 +261,8 @@ impl<'a> Promotion<'a> {
     }
 
     /// Makes the copies writable. If they still need a check, first waits for the running mirror.
-    pub async fn finish(self) -> Result<PromotionSummary, Error> {
+    /// `source` is the source, if it can be reached.
+    pub async fn finish(self, source: Option<&Source>) -> Result<PromotionSummary, Error> {
         if self.needs_check && self.is_from_kafka() {
             let message = "copies of Kafka topics can only be checked against their source";
             return Err(Error::new(ErrorKind::InvalidInput, message)
@@ -270,7 +271,21 @@ impl<'a> Promotion<'a> {
         let Self { client, target, options, reporter, mut views, needs_check } = self;
         if needs_check {
             let _display = reporter.progress("waiting for the mirror");
-            views = await_mirror(options, target, reporter).await?;
+            views = await_mirror(options, source, target, reporter).await?;
+        }
+        let pending = views.iter().filter(|view| !has_failed_over(view));
+        let from_ottla =
+            pending.filter(|it| it.source_cluster_id.is_some_and(|id| !is_kafka_cluster(id)));
+        let names: BTreeSet<&str> = from_ottla.map(|view| view.topic.as_str()).collect();
+        if !names.is_empty() {
+            Box::pin(check_groups(
+                source.filter(|_| !options.force),
+                target,
+                &names,
+                options,
+                reporter,
+            ))
+            .await?;
         }
         if options.force {
             for view in views.iter().filter(|view| !has_failed_over(view)) {
@@ -278,19 +293,27 @@ impl<'a> Promotion<'a> {
             }
             let pending = views.iter().filter(|view| !has_failed_over(view));
             let ages = pending.map(|view| view.offsets_lag_seconds.unwrap_or(f64::INFINITY));
-            match ages.reduce(f64::max) {
-                None => {}
-                Some(age) if age.is_finite() => reporter.warn(&format!(
-                    "groups may read records again: their offsets were last copied {age:.1} s ago"
-                )),
-                Some(_) => reporter
-                    .warn("groups may read records again: the age of their offsets is unknown"),
+            if let Some(age) = ages.reduce(f64::max) {
+                reporter.warn(&describe_offsets_age(age));
             }
             warn_about_transactions(target, &views, reporter).await;
         }
         if let Err(error) = warn_about_queues(target, &views, options.force, reporter).await {
             let reason = format!("the jobs that may run again cannot be counted: {error}");
             options.enforce(LossKind::Offsets, Verdict::Unknown(reason), reporter)?;
+        }
+        if options.force {
+            // This comes last, because it stops the mirror only for a few seconds.
+            let pending = views.iter().filter(|view| !has_failed_over(view));
+            let names =
+                pending.filter(|it| it.source_cluster_id.is_some()).map(|it| it.topic.as_str());
+            Box::pin(wholeness::check(
+                target,
+                &names.collect(),
+                (&options.accepted, options.dry_run),
+                reporter,
+            ))
+            .await?;
         }
         views.retain(|view| {
             view.source_cluster_id.is_some() && MirrorState::of(view) != MirrorState::Promoted
@@ -302,6 +325,19 @@ impl<'a> Promotion<'a> {
         }
         Ok(PromotionSummary { dry_run: options.dry_run, topics: views })
     }
+}
+
+/// Describes the effect of offsets that were copied `seconds` ago, which is infinite if unknown.
+fn describe_offsets_age(seconds: f64) -> String {
+    let age = if seconds.is_finite() {
+        format!("their offsets were last copied {seconds:.1} s ago")
+    } else {
+        "the age of their offsets is unknown".to_owned()
+    };
+    format!(
+        "groups may read records again: {age}; a group that was rewound in the source since then \
+         would skip records"
+    )
 }
 
 /// Tells what a promotion without checks does to transactions.
@@ -325,10 +361,36 @@ async fn warn_about_transactions(
             first_names(&names)
         ));
     }
-    reporter.warn(
-        "the cut may not be consistent across partitions: if transactions are used, one may be in only some of its partitions, or \
-         incomplete where the source compacted it before it was copied",
-    );
+}
+
+/// Fails if a group is ahead of the source, unless the user has decided which side is right.
+async fn check_groups(
+    source: Option<&Source>,
+    target: &RemoteCluster,
+    names: &BTreeSet<&str>,
+    options: &PromotionOptions,
+    reporter: &dyn Reporter,
+) -> Result<(), Error> {
+    if let Some(source) = source {
+        let decision = (options.later_offsets, options.dry_run);
+        return diverged::reconcile(source, target, names, decision, reporter).await;
+    }
+    if options.later_offsets == LaterOffsets::Keep {
+        return Ok(());
+    }
+    let rounds = wholeness::rounds(target, names, false).await?;
+    let groups: Option<Vec<_>> = rounds.into_iter().map(|round| round.diverged_groups).collect();
+    match groups.map(|groups| groups.concat()) {
+        Some(groups) if groups.is_empty() => Ok(()),
+        Some(groups) => Err(later_offsets_failure(groups)),
+        // Without the source and its mirror, nothing more can be known.
+        None if options.force => Ok(()),
+        None => {
+            let message = "the mirror has not reported whether groups are ahead of the source";
+            Err(Error::new(ErrorKind::Conflict, message)
+                .hint("pass --from to compare them, or --later-offsets keep"))
+        }
+    }
 }
 
 /// Tells how many jobs may run again after the promotion.
@@ -381,6 +443,7 @@ fn has_failed_over(view: &MirrorView) -> bool {
 /// [`QUIET_PERIOD`].
 async fn await_mirror(
     options: &PromotionOptions,
+    source: Option<&Source>,
     target: &RemoteCluster,
     reporter: &dyn Reporter,
 ) -> Result<Vec<MirrorView>, Error> {
@@ -434,13 +497,39 @@ async fn await_mirror(
                 None if changes > 1 && changed_at.elapsed() < 2 * QUIET_PERIOD => {
                     source_active_failure()
                 }
-                None => Error::new(ErrorKind::Conflict, reason).hint(format!(
-                    "check the source for open transactions, which hold a mirror back; {FORCE_HINT}"
-                )),
+                None => Box::pin(lag_failure(source, target, &behind.topic, reason)).await,
             });
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Explains why the copy of `topic` has not caught up with an idle source. `reason` describes its
+/// lag.
+async fn lag_failure(
+    source: Option<&Source>,
+    target: &RemoteCluster,
+    topic: &str,
+    reason: String,
+) -> Error {
+    // The copy waits at the same offset, but only the source knows the transactional id.
+    let cluster = source.and_then(Source::ottla).unwrap_or(target);
+    let held = held_back::in_topics(cluster.client(), [topic]).await;
+    let Some(first) = held.first() else {
+        return Error::new(ErrorKind::Conflict, reason).hint(format!(
+            "check the source for open transactions, which hold a mirror back; {FORCE_HINT}"
+        ));
+    };
+    let id = first.transactional_id.as_deref();
+    open_transaction_failure(topic, first.partition, first.last_stable_offset, id)
+}
+
+fn open_transaction_failure(topic: &str, partition: u32, offset: u64, id: Option<&str>) -> Error {
+    let id = id.map(|id| format!(" (transactional id {id:?})")).unwrap_or_default();
+    let message =
+        format!("{topic}-{partition} has an open transaction at offset {offset} in the source{id}");
+    Error::new(ErrorKind::Conflict, message)
+        .hint("wait until it ends, or end it with `ottla transaction abort` in the source")
 }
 
 /// Fails if a transaction is open in the source. The copies would lack it, and all records that
@@ -457,12 +546,8 @@ async fn check_stable(source: &RemoteCluster, topics: &HighWatermarks) -> Result
         }
         let held =
             held_back::in_partitions(source.client(), [(name.as_str(), number)].into()).await;
-        let id = held.first().and_then(|held| held.transactional_id.as_ref());
-        let id = id.map(|id| format!(" (transactional id {id:?})")).unwrap_or_default();
-        let message =
-            format!("{name}-{number} has an open transaction at offset {offset} in the source{id}");
-        Err(Error::new(ErrorKind::Conflict, message)
-            .hint("wait until it ends, or end it with `ottla transaction abort` in the source"))
+        let id = held.first().and_then(|held| held.transactional_id.as_deref());
+        Err(open_transaction_failure(name, number, offset, id))
     });
     checks.in_order(CONCURRENT_REQUESTS_MAX).try_collect().await
 }

@@ -4,6 +4,7 @@
 use super::throttle::Throttle;
 use crate::error::Error;
 use crate::kafka::{KafkaCluster, KafkaLog, PendingCommits, is_denied};
+use crate::transfer::batch::span;
 use crate::transfer::cluster_state::{ClusterStateKind, ClusterWideState};
 use crate::transfer::log::{ClusterLog, History, Log, Page, RemoteLog};
 use crate::transfer::offsets::{self, Offsets};
@@ -11,12 +12,20 @@ use crate::transfer::remote::{RemoteCluster, is_deleted};
 use crate::transfer::schemas;
 use crate::transfer::source::{SourceTopic, TopicPattern, parse_topic_name};
 use client::{PartitionId, TopicName};
+use parking_lot::Mutex;
 use protocol::api::InventoryTopic;
 use serde::Serialize;
 use server_core::registry;
 use server_core::security::NameMapping;
+use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use uuid::Uuid;
+
+/// The id of a source topic, and a partition.
+pub(super) type Place = (Uuid, u32);
+
+/// The pages that a round has read in advance, each with the offset that it was read from.
+type Staged = Mutex<BTreeMap<Place, (u64, Page)>>;
 
 /// What a user can accept to lose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -30,6 +39,8 @@ pub enum LossKind {
     Acls,
     /// Records cannot be decoded, or the registry decides differently.
     Schemas,
+    /// A transaction may be in only some of its partitions.
+    Transactions,
 }
 
 impl LossKind {
@@ -40,6 +51,7 @@ impl LossKind {
             Self::Offsets => "offsets",
             Self::Acls => "acls",
             Self::Schemas => "schemas",
+            Self::Transactions => "transactions",
         }
     }
 }
@@ -52,6 +64,7 @@ pub struct Source {
     excluded_groups: Option<TopicPattern>,
     /// The kinds of loss that the user has accepted.
     pub(super) accepted: Vec<LossKind>,
+    pub(super) staged: Staged,
 }
 
 #[derive(Debug)]
@@ -82,7 +95,13 @@ impl Source {
     }
 
     const fn new(cluster: Cluster) -> Self {
-        Self { cluster, throttle: None, excluded_groups: None, accepted: Vec::new() }
+        Self {
+            cluster,
+            throttle: None,
+            excluded_groups: None,
+            accepted: Vec::new(),
+            staged: Mutex::new(BTreeMap::new()),
+        }
     }
 
     /// Leaves out the consumer groups and Kafka's share groups whose names match.
@@ -104,6 +123,10 @@ impl Source {
     /// Turns these kinds of loss from failures into warnings.
     pub fn accepting(self, accepted: Vec<LossKind>) -> Self {
         Self { accepted, ..self }
+    }
+
+    pub(super) fn may_lose_offsets(&self) -> bool {
+        self.accepted.contains(&LossKind::Offsets)
     }
 
     pub(super) fn has_group(&self, name: &str) -> bool {
@@ -183,11 +206,10 @@ impl Source {
                 KafkaLog::all(cluster, &topic).into_iter().map(Partition::Kafka).collect()
             }
         };
-        let throttle = self.throttle.as_ref();
-        Ok((
-            topic,
-            partitions.into_iter().map(|partition| SourceLog { partition, throttle }).collect(),
-        ))
+        let (throttle, staged, id) = (self.throttle.as_ref(), &self.staged, topic.id);
+        let log =
+            |(number, partition)| SourceLog { partition, place: (id, number), throttle, staged };
+        Ok((topic, (0..).zip(partitions).map(log).collect()))
     }
 
     /// Returns whether the source no longer has a topic.
@@ -264,13 +286,42 @@ impl Source {
 #[derive(Debug, Clone)]
 pub(super) struct SourceLog<'a> {
     partition: Partition<'a>,
+    pub(super) place: Place,
     throttle: Option<&'a Throttle>,
+    staged: &'a Staged,
 }
 
 #[derive(Debug, Clone)]
 enum Partition<'a> {
     Ottla(RemoteLog<'a>),
     Kafka(KafkaLog<'a>),
+}
+
+impl SourceLog<'_> {
+    async fn read_page(
+        &self,
+        from: u64,
+        bytes_max: u64,
+        is_undecided: bool,
+    ) -> Result<Page, Error> {
+        if let Some((start, page)) = self.staged.lock().get(&self.place)
+            && (*start..page.next).contains(&from)
+        {
+            let mut page = page.clone();
+            page.batches.retain(|batch| span(batch).end > from);
+            return Ok(page);
+        }
+        let bytes_max = self.throttle.map_or(bytes_max, |it| it.page_bytes().min(bytes_max));
+        let page = match &self.partition {
+            Partition::Ottla(log) if is_undecided => log.read_undecided(from, bytes_max).await?,
+            Partition::Ottla(log) => log.read(from, bytes_max).await?,
+            Partition::Kafka(log) => log.read(from, bytes_max).await?,
+        };
+        if let Some(throttle) = self.throttle {
+            throttle.pay_for(page.transferred_bytes).await;
+        }
+        Ok(page)
+    }
 }
 
 impl Log for SourceLog<'_> {
@@ -280,6 +331,11 @@ impl Log for SourceLog<'_> {
     }
 
     async fn history(&self) -> Result<History, Error> {
+        if let Some(history) =
+            self.staged.lock().get(&self.place).and_then(|it| it.1.history.clone())
+        {
+            return Ok(history);
+        }
         match &self.partition {
             Partition::Ottla(log) => log.history().await,
             Partition::Kafka(log) => log.history().await,
@@ -287,15 +343,11 @@ impl Log for SourceLog<'_> {
     }
 
     async fn read(&self, from: u64, bytes_max: u64) -> Result<Page, Error> {
-        let bytes_max = self.throttle.map_or(bytes_max, |it| it.page_bytes().min(bytes_max));
-        let page = match &self.partition {
-            Partition::Ottla(log) => log.read(from, bytes_max).await?,
-            Partition::Kafka(log) => log.read(from, bytes_max).await?,
-        };
-        if let Some(throttle) = self.throttle {
-            throttle.pay_for(page.transferred_bytes).await;
-        }
-        Ok(page)
+        self.read_page(from, bytes_max, false).await
+    }
+
+    async fn read_undecided(&self, from: u64, bytes_max: u64) -> Result<Page, Error> {
+        self.read_page(from, bytes_max, true).await
     }
 
     fn reports_replacement(&self) -> bool {

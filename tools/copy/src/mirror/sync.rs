@@ -58,7 +58,15 @@ pub(super) async fn sync_offsets(
     source: Offsets,
     target: &mut Offsets,
 ) -> Result<(), Error> {
-    let mut commits = pending_commits(source, target, &copied_ends(mirror));
+    commit_offsets(mirror, pending_commits(source, target, &copied_ends(mirror)), target).await
+}
+
+/// Commits offsets that move groups forward, and updates the cached offsets in `target`.
+pub(super) async fn commit_offsets(
+    mirror: &Mirror<'_>,
+    mut commits: BTreeMap<GroupPartitionKey, CommittedPosition>,
+    target: &mut Offsets,
+) -> Result<(), Error> {
     let rejected =
         offsets::commit(mirror.session.target(), &commits, offsets::import_mode(false)).await?;
     let groups: BTreeSet<&str> = rejected.iter().map(|rejected| rejected.group.as_str()).collect();

@@ -1,12 +1,14 @@
 //! Compares the topics of a source with their copies, record by record.
 
+use super::diverged::{self, Pairs};
 use super::losses::{Account, Loss};
-use super::source::{Source, SourceLog};
+use super::source::{LossKind, Source, SourceLog};
 use crate::error::{Error, ErrorKind};
 use crate::report::Reporter;
 use crate::text::pluralize;
 use crate::transfer::difference::{Comparison, Excused, LogPair};
 use crate::transfer::log::{ClusterLog, Log, RemoteLog};
+use crate::transfer::offsets;
 use crate::transfer::plan::is_promoted;
 use crate::transfer::remote::RemoteCluster;
 use crate::transfer::source::{SourceTopic, TopicPattern, visible_config};
@@ -130,6 +132,9 @@ pub async fn verify(
     }
     result.differences.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     result.excused.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    if source.ottla().is_some() {
+        Box::pin(compare_offsets(&mut account, &is_selected)).await?;
+    }
     Box::pin(account.check_selection(pattern)).await?;
     Box::pin(account.assess(&is_selected, false)).await?;
     for warning in account.lines.iter().filter_map(|line| line.strip_prefix("! ")) {
@@ -137,6 +142,42 @@ pub async fn verify(
     }
     result.losses = account.losses;
     Ok(result)
+}
+
+/// Finds the groups that would resume at another record in the copies. A running mirror gets time
+/// to catch up.
+async fn compare_offsets(
+    account: &mut Account<'_>,
+    is_selected: &(dyn Fn(&str) -> bool + Sync),
+) -> Result<(), Error> {
+    let (source, target) = (account.source, account.target);
+    let before = source.offsets().await?;
+    let copies = target.inventory().await?.topics;
+    let pairs = Pairs::of(&source.poll(is_selected).await?.topics, &copies);
+    let is_claimed =
+        |it: &InventoryTopic| it.origin.as_ref().is_some_and(|it| it.state == CopyState::Claimed);
+    let wait = if copies.iter().any(is_claimed) { CATCH_UP_WAIT } else { Duration::ZERO };
+    let deadline = Instant::now() + wait;
+    loop {
+        let current = offsets::read(target).await?;
+        let differences =
+            diverged::differences(&pairs, [&before, &source.offsets().await?], &current);
+        let mut related = differences.keys().map(|key| (key.clone(), None)).collect();
+        diverged::drop_unrelated(source, target, &mut related).await?;
+        if !related.is_empty() && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
+            continue;
+        }
+        for (key, offsets) in differences.iter().filter(|(key, _)| related.contains_key(*key)) {
+            let [original, mirrored] =
+                offsets.map(|it| it.map_or("no offset".to_owned(), |it| format!("offset {it}")));
+            let (group, name) = (&key.0, pairs.name(key));
+            let description =
+                format!("group {group:?} has {original} in {name}, but {mirrored} in its copy");
+            account.add(LossKind::Offsets, description);
+        }
+        return Ok(());
+    }
 }
 
 struct Verifier<'a> {

@@ -2,7 +2,7 @@
 
 use crate::error::{Error, ErrorKind};
 use bytes::Bytes;
-use protocol::batch::{BatchError, Compression, Record, RecordBatch};
+use protocol::batch::{BatchError, Compression, Decision, Record, RecordBatch};
 use server_core::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -39,6 +39,11 @@ pub(crate) fn flatten_below(batches: Vec<RecordBatch>, offset: u64) -> Vec<Recor
         (!batch.is_control()).then(|| batch.without_producer())
     };
     batches.into_iter().filter_map(flatten).collect()
+}
+
+/// Returns whether a batch is an abort marker.
+pub(crate) fn is_abort(batch: &RecordBatch) -> bool {
+    matches!(batch.decision(), Ok(Some(Decision::Abort)))
 }
 
 /// Returns the number of records in a batch. A marker has none.
@@ -196,7 +201,7 @@ fn rebuild(records: Vec<RecordWithOffset>, compression: Compression) -> Vec<Reco
     runs.into_iter().map(build).collect()
 }
 
-fn to_signed(offset: u64) -> i64 {
+pub(super) fn to_signed(offset: u64) -> i64 {
     i64::try_from(offset).unwrap_or(i64::MAX)
 }
 

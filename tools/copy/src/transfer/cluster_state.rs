@@ -7,6 +7,7 @@ use crate::error::{Error, ErrorKind};
 use crate::text::pluralize;
 use client::{AccessRule, QuotaEntry};
 use jiff::Timestamp;
+use protocol::ErrorCause;
 use protocol::api::{Inventory, UserCredentials};
 use server_core::config::check_live;
 use server_core::security::{Password, UserName};
@@ -276,18 +277,38 @@ impl ClusterWideStatePlan {
         lines
     }
 
-    /// Applies the changes to the target cluster.
-    pub(crate) async fn apply(&self, target: &RemoteCluster) -> Result<(), Error> {
+    /// Applies the changes of broker settings. Without `may_lose_offsets`, it fails if they would
+    /// make the offsets of a group with unread records expire.
+    pub(crate) async fn apply_settings(
+        &self,
+        target: &RemoteCluster,
+        may_lose_offsets: bool,
+    ) -> Result<(), Error> {
+        let upserts = self.upserts.settings.iter();
+        let upserts = upserts.map(|(name, value)| (name.clone(), Some(value.clone())));
+        let removals = self.removals.settings.keys().map(|name| (name.clone(), None));
+        let settings: BTreeMap<_, _> = upserts.chain(removals).collect();
+        if settings.is_empty() {
+            return Ok(());
+        }
+        let client = if may_lose_offsets { target.client() } else { target.guarded_client() };
+        match target.retry(|| client.set_cluster_config(&settings)).await {
+            Ok(_) => Ok(()),
+            Err(error) if error.error_cause() == Some(ErrorCause::LossNotAccepted) => {
+                Err(Error::from(error).hint(
+                    "the source's offset-retention-ms would make these groups of the target expire; \
+                     delete them first, or pass --accept-loss offsets",
+                ))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Applies the changes of users, ACLs and quotas.
+    pub(crate) async fn apply_access(&self, target: &RemoteCluster) -> Result<(), Error> {
         let client = target.client();
         let upserts = &self.upserts;
         let removals = &self.removals;
-        let settings =
-            upserts.settings.iter().map(|(name, value)| (name.clone(), Some(value.clone())));
-        let settings: BTreeMap<_, _> =
-            settings.chain(removals.settings.keys().map(|name| (name.clone(), None))).collect();
-        if !settings.is_empty() {
-            target.retry(|| client.set_cluster_config(&settings)).await?;
-        }
         for (name, user) in &upserts.users {
             target.retry(|| client.import_credentials(name, user)).await?;
         }

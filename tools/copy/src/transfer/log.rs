@@ -24,7 +24,7 @@ const TRANSACTION_WAIT_MAX: Duration = Duration::from_secs(2);
 const TRANSACTION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The result of one read.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Page {
     /// Batches in order. The first may begin before the requested offset, and offsets between them
     /// have no records.
@@ -35,6 +35,9 @@ pub(crate) struct Page {
     pub(crate) next: u64,
     /// Whether the page reaches the last stable offset of a log that can grow.
     pub(crate) is_at_head: bool,
+    /// The last stable offset at the time of the read, if the page has abort markers, and open
+    /// transactions from that offset on.
+    pub(crate) undecided_from: Option<u64>,
     /// The offset below which the batches of transactions are plain, and have no markers.
     pub(crate) unmarked_below: u64,
     /// The size of the records that a cluster has sent for this page.
@@ -57,6 +60,12 @@ pub(crate) trait Log {
     /// Reads about `bytes_max` bytes from an offset. Returns an empty page if the offset is out of
     /// range.
     async fn read(&self, from: u64, bytes_max: u64) -> Result<Page, Error>;
+
+    /// Reads past open transactions and with abort markers, if the log can. Otherwise it is
+    /// [`Log::read`].
+    async fn read_undecided(&self, from: u64, bytes_max: u64) -> Result<Page, Error> {
+        self.read(from, bytes_max).await
+    }
 
     /// Prefetches the data at an offset while the caller processes the previous page.
     async fn prefetch(&self, _from: u64) {}
@@ -89,6 +98,8 @@ pub(crate) struct RemoteLog<'a> {
     topic_id: Uuid,
     partition: PartitionId,
     batch_bytes_max: u64,
+    /// Whether reads continue past the last stable offset, with the open transactions.
+    has_undecided: bool,
 }
 
 impl<'a> RemoteLog<'a> {
@@ -106,13 +117,59 @@ impl<'a> RemoteLog<'a> {
             topic_id: id,
             partition: PartitionId(partition),
             batch_bytes_max: u64::try_from(source.settings().batch_bytes_max()).unwrap_or(0),
+            has_undecided: false,
         }
+    }
+
+    /// Returns the partition with the records of its open transactions, but without abort markers.
+    pub(crate) fn with_undecided(&self) -> Self {
+        Self { has_undecided: true, ..self.clone() }
     }
 
     /// Returns all partitions of a topic of the cluster `remote`.
     pub(crate) fn all(remote: &'a RemoteCluster, topic: &SourceTopic) -> Vec<Self> {
         let numbers = (0..).take(topic.partitions.len());
         numbers.map(|partition| Self::new(remote, topic, topic.id, partition)).collect()
+    }
+
+    async fn fetch(&self, from: u64, bytes_max: u64, is_undecided: bool) -> Result<Page, Error> {
+        let (topic, partition) = self.topic_partition();
+        match self
+            .remote
+            .fetch(topic, partition, from, bytes_max, self.batch_bytes_max, is_undecided)
+            .await
+        {
+            Ok(fetched) => {
+                let mut batches = batch::split(&self.name(), fetched.batches)?;
+                // The reported log start offset may reflect a trim after the read, which must not
+                // exclude the fetched batches.
+                let limit = if batches.is_empty() { u64::MAX } else { from };
+                let log_start = fetched.log_start.min(limit);
+                if planted!(CutSplitsTransaction) {
+                    batches = batch::flatten_below(batches, u64::MAX);
+                }
+                let mut unmarked_below = 0;
+                if planted!(CopyTakesAborted) {
+                    unmarked_below = u64::MAX;
+                }
+                Ok(Page {
+                    transferred_bytes: batch::total_bytes(&batches),
+                    batches: batch::flatten_below(batches, unmarked_below),
+                    log_start,
+                    next: fetched.next.max(log_start).max(from),
+                    is_at_head: !is_undecided && fetched.next >= fetched.last_stable_offset,
+                    undecided_from: is_undecided.then_some(fetched.last_stable_offset),
+                    unmarked_below,
+                    ..Page::default()
+                })
+            }
+            Err(error) => match error.range().filter(|_| error.is_out_of_range()) {
+                Some(Range { start, .. }) => {
+                    Ok(Page { log_start: start, next: start.max(from), ..Page::default() })
+                }
+                None => Err(error.into()),
+            },
+        }
     }
 
     fn check_topic_id(&self, history: History) -> Result<History, Error> {
@@ -145,38 +202,15 @@ impl Log for RemoteLog<'_> {
     }
 
     async fn read(&self, from: u64, bytes_max: u64) -> Result<Page, Error> {
-        let (topic, partition) = self.topic_partition();
-        match self.remote.fetch(topic, partition, from, bytes_max, self.batch_bytes_max).await {
-            Ok(fetched) => {
-                let mut batches = batch::split(&self.name(), fetched.batches)?;
-                // The reported log start offset may reflect a trim after the read, which must not
-                // exclude the fetched batches.
-                let limit = if batches.is_empty() { u64::MAX } else { from };
-                let log_start = fetched.log_start.min(limit);
-                if planted!(CutSplitsTransaction) {
-                    batches = batch::flatten_below(batches, u64::MAX);
-                }
-                let mut unmarked_below = 0;
-                if planted!(CopyTakesAborted) {
-                    unmarked_below = u64::MAX;
-                }
-                Ok(Page {
-                    transferred_bytes: batch::total_bytes(&batches),
-                    batches: batch::flatten_below(batches, unmarked_below),
-                    log_start,
-                    next: fetched.next.max(log_start).max(from),
-                    is_at_head: fetched.next >= fetched.last_stable_offset,
-                    unmarked_below,
-                    ..Page::default()
-                })
-            }
-            Err(error) => match error.range().filter(|_| error.is_out_of_range()) {
-                Some(Range { start, .. }) => {
-                    Ok(Page { log_start: start, next: start.max(from), ..Page::default() })
-                }
-                None => Err(error.into()),
-            },
+        let mut page = self.fetch(from, bytes_max, self.has_undecided).await?;
+        if page.undecided_from.take().is_some() {
+            page.batches.retain(|batch| !batch::is_abort(batch));
         }
+        Ok(page)
+    }
+
+    async fn read_undecided(&self, from: u64, bytes_max: u64) -> Result<Page, Error> {
+        self.fetch(from, bytes_max, self.remote.has_moments()).await
     }
 }
 
@@ -184,7 +218,18 @@ impl Log for RemoteLog<'_> {
 /// belongs to the same topic id and that no recovery has replaced its records, and tells which
 /// markers compaction may have removed.
 pub(crate) async fn read_with_history(log: &impl Log, from: u64) -> Result<(Page, History), Error> {
-    let mut page = log.read(from, u64::MAX).await?;
+    add_history(log, from, log.read(from, u64::MAX).await?).await
+}
+
+/// Does the same with [`Log::read_undecided`].
+pub(crate) async fn read_undecided_with_history(
+    log: &impl Log,
+    from: u64,
+) -> Result<(Page, History), Error> {
+    add_history(log, from, log.read_undecided(from, u64::MAX).await?).await
+}
+
+async fn add_history(log: &impl Log, from: u64, mut page: Page) -> Result<(Page, History), Error> {
     if let Some(history) = page.history.take() {
         return Ok((page, history));
     }
@@ -200,6 +245,11 @@ pub(crate) async fn read_with_history(log: &impl Log, from: u64) -> Result<(Page
         return Err(Error::new(ErrorKind::Unavailable, message));
     }
     let unmarked_below = history.transactions.as_ref().map_or(0, |it| it.unmarked_below);
+    // Flattening would commit the transactions that were open during the read.
+    if page.undecided_from.is_some_and(|start| start < page.next.min(unmarked_below)) {
+        let message = format!("{} was compacted while it was read", log.name());
+        return Err(Error::new(ErrorKind::Unavailable, message));
+    }
     page.unmarked_below = page.unmarked_below.max(unmarked_below);
     page.batches = batch::flatten_below(page.batches, unmarked_below);
     Ok((page, history))
@@ -242,6 +292,17 @@ impl TombstoneHorizon {
 }
 
 impl Page {
+    /// Drops the offsets behind an open transaction, except those below `released`. `from` is the
+    /// offset that the page was read from.
+    pub(crate) fn drop_undecided(&mut self, from: u64, released: u64) {
+        let Some(end) = self.undecided_from.map(|start| start.max(released).max(from)) else {
+            return;
+        };
+        self.is_at_head = self.next >= end;
+        self.next = self.next.min(end);
+        self.batches.retain(|batch| span(batch).start < end);
+    }
+
     /// Makes the batches plain if they reach the end of the log, and leave a transaction unfinished
     /// that the source does not have open. Its commit marker is gone, and a copy that waited for it
     /// would hold back all later records. `unfinished` has the transactions that span `from`.
@@ -252,7 +313,8 @@ impl Page {
         history: &PartitionHistory,
     ) {
         let end = history.ends.high_watermark;
-        if !self.is_at_head || self.next < end || history.last_stable_offset < end {
+        let is_undecided = self.undecided_from.is_some_and(|start| start < self.next);
+        if is_undecided || !self.is_at_head || self.next < end || history.last_stable_offset < end {
             return;
         }
         let mut spans = if self.may_lack_markers(from) {

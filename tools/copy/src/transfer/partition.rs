@@ -9,13 +9,18 @@
 //!
 //! Transactions are copied with their markers, and the target hides each until it is complete. A
 //! page ends between transactions where it can, so that a copy which stops there can be continued
-//! even after a promotion.
+//! even after a promotion. Only a mirror's round takes a copy past an open transaction, and the
+//! copy then gets that transaction's marker whether it commits or aborts.
 
 use super::batch::{self, RecordWithOffset, span};
 use super::compare::UncopiedTombstones;
 use super::identity::{self, PartitionPair};
 use super::lineage::{self, Lineage};
-use super::log::{ClusterLog, Log, Page, RemoteLog, TombstoneHorizon, read_with_history};
+use super::log::{
+    ClusterLog, History, Log, Page, RemoteLog, TombstoneHorizon, read_undecided_with_history,
+    read_with_history,
+};
+use super::lost_markers::{self, LostMarkers};
 use super::plan::{PartitionPlan, TopicPlan};
 use super::session::Session;
 use super::{compare, schemas};
@@ -53,6 +58,12 @@ pub(crate) struct PartitionCopy<'a, L> {
     /// The source's last stable offset, while the copy waits for the end of a transaction that lies
     /// beyond it.
     held_at: Option<u64>,
+    /// The markers that the source may have removed, or `None` until the copy has looked for any.
+    lost_markers: Option<LostMarkers>,
+    /// Whether a search for missed tombstones waits until those markers are written.
+    is_search_due: bool,
+    /// The offset from which commit markers are not copied. Below it, open transactions are.
+    pub(crate) markers_held_from: u64,
 }
 
 /// The result of copying one page.
@@ -73,6 +84,8 @@ pub(crate) struct CopyStepOutcome {
     pub(crate) must_wait: bool,
     /// Whether nothing more can be copied until the source's last stable offset advances.
     pub(crate) is_at_head: bool,
+    /// The commit marker before which the step has stopped, because it is held.
+    pub(crate) held_marker: Option<u64>,
     /// Why the copy may show part of a transaction.
     pub(crate) caveat: Option<String>,
 }
@@ -98,6 +111,9 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
             tombstones: Vec::new(),
             waiting_since: None,
             held_at: None,
+            lost_markers: None,
+            is_search_due: false,
+            markers_held_from: u64::MAX,
         };
         partitions.map(copy).collect()
     }
@@ -159,7 +175,10 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         if from == 0 && self.horizon.is_none() {
             self.horizon = TombstoneHorizon::of(&self.source.history().await?.partition);
         }
-        if let Some(source_end) = self.held_at {
+        if let Some(source_end) = self
+            .held_at
+            .filter(|_| self.markers_held_from <= from || self.markers_held_from == u64::MAX)
+        {
             let history = self.source.history().await?;
             self.check_source(&history).await?;
             if history.last_stable_offset == source_end {
@@ -167,7 +186,7 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
             }
             self.held_at = None;
         }
-        let (mut page, history) = read_with_history(self.source, from).await?;
+        let (mut page, history) = self.read_page(from).await?;
         self.check_source(&history).await?;
         page.flatten_if_marker_is_gone(from, &self.state.unfinished, &history);
         let mut outcome = CopyStepOutcome {
@@ -178,15 +197,9 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         let compacted = history.compaction_decided.compacted_below;
         outcome.compacted_below =
             if compacted <= history.ends.high_watermark { compacted } else { 0 };
-        if page.may_lack_markers(from) && !self.state.unfinished.is_empty() {
-            // The source has committed these transactions, and no marker may ever follow to say so.
-            self.end_unfinished(Some(from)).await?;
-            outcome.caveat = Some(format!(
-                "{} may show part of a transaction, because the source compacted or removed its end before it was copied",
-                self.copy.name()
-            ));
-        }
-        let mut may_lack_tombstones = page.may_lack_tombstones(from, self.horizon, &history);
+        outcome.caveat = Box::pin(self.find_lost_markers(&page, &history)).await?;
+        let mut may_lack_tombstones =
+            self.is_search_due || page.may_lack_tombstones(from, self.horizon, &history);
         // Half of the time is a margin for the source's clocks and for the duration of its
         // cleaning.
         let mut is_check_due = page.tombstones_kept.is_some_and(|kept| {
@@ -195,6 +208,11 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         if planted!(CopyKeepsDeleted) {
             may_lack_tombstones = false;
             is_check_due = false;
+        }
+        if self.lost_markers.as_ref().is_some_and(|lost| !lost.is_empty()) {
+            // A search cannot read the copy beyond an unfinished transaction.
+            self.is_search_due = may_lack_tombstones;
+            (may_lack_tombstones, is_check_due) = (false, false);
         }
         if is_check_due {
             // The search follows the read, so it finds every tombstone that this page lacks.
@@ -208,10 +226,30 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
             return Ok(outcome);
         }
         let log_start = page.log_start;
-        let limit = page.next.min(lineage::epoch_window(&history.epochs, from).1);
+        let mut limit = page.next.min(lineage::epoch_window(&history.epochs, from).1);
         outcome.is_at_head = page.next >= history.last_stable_offset && limit == page.next;
-        let range = from..self.end_between_transactions(&page, limit);
-        if range.end < limit && outcome.is_at_head && page.is_at_head {
+        let is_held = |batch: &&RecordBatch| {
+            batch.is_control()
+                && !batch::is_abort(batch)
+                && (self.markers_held_from.max(from)..limit).contains(&span(batch).start)
+        };
+        outcome.held_marker = page.batches.iter().find(is_held).map(|marker| span(marker).start);
+        page.is_at_head &= outcome.held_marker.is_none();
+        let end = if self.markers_held_from == u64::MAX {
+            self.end_between_transactions(&page, limit)
+        } else {
+            self.end_in_round(&page, limit, outcome.held_marker)
+        };
+        let mut range = from..end;
+        let mut lost_markers = self.lost_markers.clone();
+        if let Some(lost) = &mut lost_markers
+            && let Some(end) = lost.insert(&self.copy.name(), &mut page.batches, &range)?
+        {
+            (range.end, limit, outcome.held_marker) = (end, end, None);
+            outcome.is_at_head = false;
+        }
+        let is_blocked = range.is_empty() && from > history.last_stable_offset;
+        if (range.end < limit || is_blocked) && outcome.is_at_head && page.is_at_head {
             self.held_at = Some(history.last_stable_offset);
         }
         if !range.is_empty() {
@@ -222,6 +260,7 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
                 return Err(failure);
             }
             self.append(page, range, &history, &mut outcome).await?;
+            self.lost_markers = lost_markers;
         }
         if !self.is_compacted_only && from == 0 {
             self.state.trim_limit = self.state.trim_limit.max(log_start);
@@ -238,6 +277,54 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         Ok(outcome)
     }
 
+    /// Reads the next page. It has abort markers if the copy may need any.
+    async fn read_page(&self, from: u64) -> Result<(Page, History), Error> {
+        let released = if self.markers_held_from == u64::MAX { 0 } else { self.markers_held_from };
+        let needs_aborts = from < released || !self.state.unfinished.is_empty();
+        let (mut page, history) = if needs_aborts && self.session.target().has_moments() {
+            Box::pin(read_undecided_with_history(self.source, from)).await?
+        } else {
+            Box::pin(read_with_history(self.source, from)).await?
+        };
+        page.drop_undecided(from, released);
+        Ok((page, history))
+    }
+
+    /// Decides the unfinished transactions whose markers the source may not deliver. Returns a
+    /// caveat if the copy may then show part of one.
+    async fn find_lost_markers(
+        &mut self,
+        page: &Page,
+        history: &History,
+    ) -> Result<Option<String>, Error> {
+        let from = self.state.end;
+        let are_removed = page.may_lack_markers(from);
+        // An earlier mirror may have copied a transaction that this source hides with its marker.
+        let may_hide_aborts = self.lost_markers.is_none() && page.undecided_from.is_none();
+        if self.state.unfinished.is_empty() {
+            self.lost_markers = Some(LostMarkers::default());
+            return Ok(None);
+        }
+        let is_decided = self.lost_markers.as_ref().is_some_and(|lost| !lost.is_empty());
+        if is_decided || !(are_removed || may_hide_aborts) || history.last_stable_offset < from {
+            return Ok(None);
+        }
+        let mut lost = LostMarkers::default();
+        if self.session.target().has_moments() {
+            let (source, unfinished) = (self.source, &self.state.unfinished);
+            lost = lost_markers::find(source, &self.copy, unfinished, from, are_removed).await?;
+        }
+        if are_removed && lost.is_empty() {
+            // These transactions have committed, but the source may have removed their markers.
+            self.end_unfinished(Some(from)).await?;
+        }
+        self.lost_markers = Some(lost);
+        Ok(are_removed.then(|| format!(
+            "{} may show part of a transaction, because the source compacted or removed its end before it was copied",
+            self.copy.name()
+        )))
+    }
+
     /// Returns the offset up to which a page is copied, at most `limit`. Transactions that are
     /// unfinished there wait for the next page, unless they already fill this one or are part of a
     /// long chain.
@@ -249,6 +336,21 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         };
         let can_wait = page.is_at_head && limit == page.next && self.state.unfinished.is_empty();
         if start > self.state.end || can_wait { start.max(self.state.end) } else { limit }
+    }
+
+    /// Returns the offset up to which a page is copied while markers are held. All released ones
+    /// are copied, even if other transactions overlap them.
+    fn end_in_round(&self, page: &Page, limit: u64, held_marker: Option<u64>) -> u64 {
+        let released = self.markers_held_from.min(limit).max(self.state.end);
+        let Some(marker) = held_marker else {
+            return self.end_between_transactions(page, limit).max(released);
+        };
+        let mut spans = self.state.unfinished.clone();
+        let unheld = page.batches.iter().take_while(|it| span(it).start < marker);
+        unheld.for_each(|it| spans.follow(it));
+        // A promotion has nothing to abort in a copy that ends before the waiting transactions.
+        let firsts = spans.open().values().map(|span| span.first_offset);
+        firsts.min().unwrap_or(marker).max(released)
     }
 
     /// Checks from the leader epochs that the copy is still a prefix of the source. After a leader
@@ -287,6 +389,7 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         };
         self.queue_missed_tombstones(history, UncopiedTombstones::Trust).await?;
         self.horizon = Some(horizon);
+        self.is_search_due = false;
         self.waiting_since = None;
         Ok(true)
     }
@@ -320,7 +423,12 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         }
         let to_failure = |error| batch::corruption_failure(&self.source.name(), &error);
         let readable = range.start.max(page.log_start)..range.end;
-        let batches = batch::clip_to_range(page.batches, &readable).map_err(to_failure)?;
+        // A lost marker may take an offset below the source's log start.
+        let (mut markers, batches) = page.batches.into_iter().partition::<Vec<_>, _>(|batch| {
+            batch.is_control() && (range.start..readable.start).contains(&span(batch).start)
+        });
+        markers.extend(batch::clip_to_range(batches, &readable).map_err(to_failure)?);
+        let batches = markers;
         outcome.records = batches.iter().map(batch::record_count).sum();
         outcome.bytes = batch::total_bytes(&batches);
         let data = batches.iter().filter(|batch| !batch.is_control());

@@ -7,7 +7,7 @@ use client::{Backoff, Call, Client, OffsetRange, PartitionId, TopicName};
 use planted::planted;
 use protocol::api::{CompactionMark, Inventory, PartitionHistory, TransactionHistory};
 use protocol::batch::RecordBatch;
-use protocol::levels::{FLOOR_LEVEL, FLOOR_VERSION};
+use protocol::levels::{FLOOR_LEVEL, FLOOR_VERSION, MOMENTS_LEVEL};
 use reqwest::Method;
 use serde::Deserialize;
 use std::ops::Deref;
@@ -70,7 +70,10 @@ pub(super) struct Fetched {
 #[derive(Debug)]
 pub struct RemoteCluster {
     client: Client,
+    /// The same client without consent to losses, for changes that reach beyond the copied topics.
+    guarded_client: Client,
     cluster_id: Uuid,
+    feature_level: u32,
     page_bytes: AtomicU64,
     body_bytes_max: AtomicU64,
     /// How long transient errors are retried.
@@ -93,9 +96,13 @@ impl RemoteCluster {
             )));
         }
         client.add_brokers(cluster.brokers.into_iter().map(|broker| broker.http));
+        let guarded_client = client.with_probe_timeout(PROBE_TIMEOUT);
         Ok(Self {
-            client: client.with_probe_timeout(PROBE_TIMEOUT),
+            // A copy follows its source, and has its own guards for the target's work.
+            client: guarded_client.accepting_loss(),
+            guarded_client,
             cluster_id: cluster.cluster_id,
+            feature_level: cluster.feature_level,
             page_bytes: (4 * PAGE_BYTES_RANGE.0).into(),
             body_bytes_max: u64::MAX.into(),
             retry_timeout: client.timeout(),
@@ -112,9 +119,19 @@ impl RemoteCluster {
         &self.client
     }
 
+    /// Returns a client whose changes fail if they would destroy unfinished work.
+    pub(crate) fn guarded_client(&self) -> &Client {
+        &self.guarded_client
+    }
+
     /// Returns the id of the cluster.
     pub fn cluster_id(&self) -> Uuid {
         self.cluster_id
+    }
+
+    /// Returns whether the cluster could take moments when this connection was made.
+    pub(crate) fn has_moments(&self) -> bool {
+        self.feature_level >= MOMENTS_LEVEL
     }
 
     /// Returns whether the cluster has a location to tier a topic.
@@ -198,10 +215,11 @@ impl RemoteCluster {
         offset: u64,
         bytes_max: u64,
         batch_bytes_max: u64,
+        has_undecided: bool,
     ) -> Result<Fetched, client::Error> {
         self.retry(|| async {
             let bytes_max = bytes_max.min(self.page_bytes.load(Ordering::Relaxed));
-            let mut view = "&markers=true";
+            let mut view = if has_undecided { "&markers=true&isolation=uncommitted" } else { "&markers=true" };
             if planted!(CopyTakesAborted) {
                 view = "&isolation=uncommitted";
             }

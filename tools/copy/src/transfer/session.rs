@@ -65,7 +65,7 @@ impl<'a> Session<'a> {
     }
 
     /// Returns the session id to send with each append.
-    pub(super) fn id(&self) -> Uuid {
+    pub(crate) fn id(&self) -> Uuid {
         self.id
     }
 

@@ -146,7 +146,9 @@ impl Trial {
     }
 
     async fn trim(&mut self, offset: u64) {
-        self.nodes.call(&format!("POST {PARTITION}/trim"), json!({ "offset": offset })).await;
+        self.nodes
+            .call(&format!("POST {PARTITION}/trim?accept_loss=true"), json!({ "offset": offset }))
+            .await;
         self.records = self.records.split_off(&offset);
     }
 

@@ -142,3 +142,10 @@ fn a_schema_that_compiles_in_quadratic_time_is_refused() {
     let link = |next| json!({"allOf": [next], "unevaluatedProperties": false});
     assert_rejected(&chain(1000, link, json!(true)), "{}", "unevaluated keywords");
 }
+
+#[test]
+fn a_pattern_counts_with_a_size_limit_that_it_has_met() {
+    let bytes = |pattern: &str| compile(&json!({ "pattern": pattern })).compile_patterns();
+    assert_eq!(bytes("^[a-z]+@[a-z]+$"), 256 << 10);
+    assert!(bytes(r"(\p{L}\p{N}+){50}") > 256 << 10);
+}

@@ -4,7 +4,7 @@
 //! later format is written only if the image has the state that it adds. Replicas compare the
 //! hashes of their checkpoints, so this choice can change only with a feature level.
 
-use super::{Image, PersistentMap, old_formats};
+use super::{Image, PersistentMap, PersistentSet, old_formats};
 use crate::metadata::apply_limits::REPAIRED_BOUND_MAX;
 use crate::metadata::fork::Fork;
 use crate::metadata::origin::Origins;
@@ -90,6 +90,7 @@ enum Section {
     KeyHomes(PersistentMap<Uuid, u32>),
     DeletedRegistry,
     Forks(Vec<Fork>),
+    SingleReplicaTopics(PersistentSet<Uuid>),
 }
 
 impl From<ImageFormatV12<'_>> for Image {
@@ -100,6 +101,7 @@ impl From<ImageFormatV12<'_>> for Image {
                 Section::KeyHomes(key_homes) => image.key_homes = key_homes,
                 Section::DeletedRegistry => image.has_deleted_registry = true,
                 Section::Forks(forks) => image.forks = forks,
+                Section::SingleReplicaTopics(topics) => image.single_replica_topics = topics,
             }
         }
         image
@@ -128,6 +130,9 @@ pub(super) fn encode_image(image: &Image) -> Vec<u8> {
     }
     if !image.forks.is_empty() {
         sections.push(Section::Forks(image.forks.clone()));
+    }
+    if !image.single_replica_topics.is_empty() {
+        sections.push(Section::SingleReplicaTopics(image.single_replica_topics.clone()));
     }
     if !sections.is_empty() {
         let eleventh = ImageFormatV11 { tenth, tier_location };

@@ -25,6 +25,9 @@ impl Image {
             let count = self.topic_of(*id).map_or(0, |(_, topic)| topic.partition_count());
             ensure!((1..count).contains(homes), "topic {id} has {homes} key homes of {count}");
         }
+        for id in &self.single_replica_topics {
+            self.check_single_replica_topic(*id)?;
+        }
         self.access.check_invariants()?;
         let totals = Totals::of(self);
         ensure!(self.totals == totals, "the totals are {:?} instead of {totals:?}", self.totals);
@@ -184,6 +187,8 @@ mod tests {
                 ("but no move", |it| _ = it.given_up.insert(GroupId::new(1), nodes(&[3]))),
                 ("indexed id", |it| it.names.insert_mut(topic_id(2), topic(1))),
                 ("has an origin", |it| _ = it.names.remove_mut(&topic_id(1))),
+                ("has a chosen factor", |it| it.single_replica_topics.insert_mut(topic_id(2))),
+                ("too early", |it| it.single_replica_topics.insert_mut(topic_id(1))),
                 ("the totals are", |it| it.totals.placed_bytes += 1),
             ],
         );

@@ -221,6 +221,9 @@ impl Image {
             let previous =
                 self.placement(group).map_or_else(Vec::new, |placement| placement.replicas.clone());
             let Some(node) = replicas.first().copied() else { continue };
+            if replicas.len() == 1 && previous.len() > 1 {
+                self.forget_single_replica_choice(group);
+            }
             let mut relocation = self.relocation(group);
             for replica in previous {
                 relocation.incarnations.entry(replica).or_default();

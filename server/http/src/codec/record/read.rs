@@ -348,7 +348,7 @@ fn parse_time(field: &str, json: Option<&RawValue>) -> Result<Option<i64>, Error
     let Some(json) = json.map(RawValue::get) else { return Ok(None) };
     // Unescape the string, because some JSON libraries escape the plus sign of a time zone offset.
     let text = serde_json::from_str(json).unwrap_or_else(|_number| json.to_owned());
-    timestamp::parse(&text).map(Some).map_err(|reason| {
+    timestamp::parse_exact(&text).map(Some).map_err(|reason| {
         Error::new(ErrorKind::InvalidRequest, format!("{field} {json}: {reason}"))
     })
 }

@@ -2,13 +2,14 @@
 
 use super::{BASE64, JsonRecordFormat};
 use base64::Engine;
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
 use protocol::batch::RecordRef;
 use protocol::canonical;
 use schema::{Format, SchemaId};
 use serde::Serialize;
 use serde::de::IgnoredAny;
 use std::borrow::Cow;
+use std::io;
 
 /// The maximum depth of a value that is returned as JSON. Common parsers reject a response that is
 /// deeper than 128.
@@ -48,7 +49,7 @@ pub(crate) fn native(
     record: &RecordRef<'_>,
     decodings: Decodings<'_>,
 ) {
-    buf.put_slice(b"{\"partition\":");
+    buf.extend_from_slice(b"{\"partition\":");
     native_from_partition(buf, partition, record, decodings);
 }
 
@@ -60,9 +61,9 @@ pub(crate) fn native_with_topic(
     record: &RecordRef<'_>,
     decodings: Decodings<'_>,
 ) {
-    buf.put_slice(b"{\"topic\":");
+    buf.extend_from_slice(b"{\"topic\":");
     json(buf, topic);
-    buf.put_slice(b",\"partition\":");
+    buf.extend_from_slice(b",\"partition\":");
     native_from_partition(buf, partition, record, decodings);
 }
 
@@ -82,7 +83,7 @@ fn native_from_partition(
     match json_value {
         Some(value) => {
             field_name(buf, "value");
-            buf.put_slice(value.as_bytes());
+            buf.extend_from_slice(value.as_bytes());
             encoding_field(buf, "value", "json");
         }
         None => text_field(buf, "value", record.value),
@@ -90,7 +91,7 @@ fn native_from_partition(
     schema_field(buf, "key_schema", decodings.key);
     schema_field(buf, "value_schema", decodings.value);
     native_headers(buf, record);
-    buf.put_u8(b'}');
+    buf.extend_from_slice(b"}");
 }
 
 /// Returns valid JSON without the whitespace between its tokens, since a line break would end a
@@ -105,7 +106,7 @@ fn compact_json(bytes: &[u8]) -> Option<Cow<'_, str>> {
 fn schema_field(buf: &mut BytesMut, name: &str, field: Option<&DecodedField>) {
     let Some(field) = field else { return };
     field_name(buf, name);
-    buf.put_slice(b"{\"id\":");
+    buf.extend_from_slice(b"{\"id\":");
     json(buf, &field.id);
     match &field.json {
         Ok((format, decoded)) => {
@@ -116,14 +117,14 @@ fn schema_field(buf: &mut BytesMut, name: &str, field: Option<&DecodedField>) {
                 json(buf, message);
             }
             field_name(buf, "decoded");
-            buf.put_slice(decoded.as_bytes());
+            buf.extend_from_slice(decoded.as_bytes());
         }
         Err(error) => {
             field_name(buf, "error");
             json(buf, &error.to_string());
         }
     }
-    buf.put_u8(b'}');
+    buf.extend_from_slice(b"}");
 }
 
 /// Writes `{"topic":"t","key":…,"value":…,"partition":0,"offset":5,"timestamp":1,"headers":[…]}`.
@@ -146,7 +147,7 @@ pub(crate) fn v2_decoded(
     record: &RecordRef<'_>,
     decodings: Decodings<'_>,
 ) {
-    buf.put_slice(b"{\"topic\":");
+    buf.extend_from_slice(b"{\"topic\":");
     json(buf, topic);
     for (name, schema_name, bytes, decoded) in [
         ("key", "key_schema", record.key, decodings.key),
@@ -154,7 +155,7 @@ pub(crate) fn v2_decoded(
     ] {
         if let Some(DecodedField { json: Ok((_, text)), .. }) = decoded {
             field_name(buf, name);
-            buf.put_slice(text.as_bytes());
+            buf.extend_from_slice(text.as_bytes());
             continue;
         }
         schema_field(buf, schema_name, decoded);
@@ -169,43 +170,43 @@ pub(crate) fn v2_decoded(
             }
         }
     }
-    buf.put_slice(b",\"partition\":");
+    buf.extend_from_slice(b",\"partition\":");
     json(buf, &partition);
     offset_and_timestamp(buf, record);
     v2_headers(buf, record);
-    buf.put_u8(b'}');
+    buf.extend_from_slice(b"}");
 }
 
 fn offset_and_timestamp(buf: &mut BytesMut, record: &RecordRef<'_>) {
-    buf.put_slice(b",\"offset\":");
+    buf.extend_from_slice(b",\"offset\":");
     json(buf, &record.offset);
-    buf.put_slice(b",\"timestamp\":");
+    buf.extend_from_slice(b",\"timestamp\":");
     json(buf, &record.timestamp);
 }
 
 /// Writes `,"NAME":`.
 fn field_name(buf: &mut BytesMut, name: &str) {
-    buf.put_slice(b",\"");
-    buf.put_slice(name.as_bytes());
-    buf.put_slice(b"\":");
+    buf.extend_from_slice(b",\"");
+    buf.extend_from_slice(name.as_bytes());
+    buf.extend_from_slice(b"\":");
 }
 
 /// Writes a field such as `,"NAME_encoding":"utf8"`, which overrides the format's default encoding
 /// of `NAME`.
 fn encoding_field(buf: &mut BytesMut, name: &str, encoding: &str) {
-    buf.put_slice(b",\"");
-    buf.put_slice(name.as_bytes());
-    buf.put_slice(b"_encoding\":\"");
-    buf.put_slice(encoding.as_bytes());
-    buf.put_u8(b'"');
+    buf.extend_from_slice(b",\"");
+    buf.extend_from_slice(name.as_bytes());
+    buf.extend_from_slice(b"_encoding\":\"");
+    buf.extend_from_slice(encoding.as_bytes());
+    buf.extend_from_slice(b"\"");
 }
 
 /// Writes the bytes as a string if they are UTF-8, otherwise as base64 with an encoding field.
 fn text_field(buf: &mut BytesMut, name: &str, bytes: Option<&[u8]>) {
     field_name(buf, name);
-    let Some(bytes) = bytes else { return buf.put_slice(b"null") };
+    let Some(bytes) = bytes else { return buf.extend_from_slice(b"null") };
     if let Ok(text) = std::str::from_utf8(bytes) {
-        json(buf, text);
+        string(buf, text);
     } else {
         base64_string(buf, bytes);
         encoding_field(buf, name, "base64");
@@ -219,7 +220,7 @@ fn json_field(buf: &mut BytesMut, name: &str, bytes: &[u8]) {
     let text = std::str::from_utf8(bytes).ok();
     if text.is_some_and(|text| serde_json::from_str::<IgnoredAny>(text).is_ok()) {
         field_name(buf, name);
-        buf.put_slice(bytes);
+        buf.extend_from_slice(bytes);
     } else {
         text_field(buf, name, Some(bytes));
         if text.is_some() {
@@ -233,18 +234,18 @@ fn json_field(buf: &mut BytesMut, name: &str, bytes: &[u8]) {
 fn v2_headers(buf: &mut BytesMut, record: &RecordRef<'_>) {
     let mut prefix: &[u8] = b",\"headers\":[{\"key\":";
     for (name, value) in record.headers() {
-        buf.put_slice(prefix);
+        buf.extend_from_slice(prefix);
         prefix = b",{\"key\":";
         json(buf, name.as_ref());
-        buf.put_slice(b",\"value\":");
+        buf.extend_from_slice(b",\"value\":");
         match value {
-            None => buf.put_slice(b"null"),
+            None => buf.extend_from_slice(b"null"),
             Some(value) => base64_string(buf, value),
         }
-        buf.put_u8(b'}');
+        buf.extend_from_slice(b"}");
     }
     if record.headers().next().is_some() {
-        buf.put_u8(b']');
+        buf.extend_from_slice(b"]");
     }
 }
 
@@ -252,39 +253,72 @@ fn v2_headers(buf: &mut BytesMut, record: &RecordRef<'_>) {
 fn native_headers(buf: &mut BytesMut, record: &RecordRef<'_>) {
     let mut is_first = true;
     for (name, value) in record.headers() {
-        buf.put_slice(if is_first { b",\"headers\":[{\"name\":" } else { b",{\"name\":" });
+        buf.extend_from_slice(if is_first { b",\"headers\":[{\"name\":" } else { b",{\"name\":" });
         is_first = false;
         json(buf, name.as_ref());
-        buf.put_slice(b",\"value\":");
+        buf.extend_from_slice(b",\"value\":");
         match value.map(|value| (value, std::str::from_utf8(value))) {
-            None => buf.put_slice(b"null"),
-            Some((_, Ok(text))) => json(buf, text),
+            None => buf.extend_from_slice(b"null"),
+            Some((_, Ok(text))) => string(buf, text),
             Some((bytes, Err(_))) => {
                 base64_string(buf, bytes);
-                buf.put_slice(b",\"encoding\":\"base64\"");
+                buf.extend_from_slice(b",\"encoding\":\"base64\"");
             }
         }
-        buf.put_u8(b'}');
+        buf.extend_from_slice(b"}");
     }
     if !is_first {
-        buf.put_u8(b']');
+        buf.extend_from_slice(b"]");
     }
 }
 
 fn base64_string(buf: &mut BytesMut, bytes: &[u8]) {
-    buf.put_u8(b'"');
+    buf.extend_from_slice(b"\"");
     let encoded_len =
         base64::encoded_len(bytes.len(), true).expect("the encoded length fits in usize");
     let start = buf.len();
     buf.resize(start + encoded_len, 0);
     let output = buf.get_mut(start..).expect("the buffer was just resized");
     BASE64.encode_slice(bytes, output).expect("the buffer has the encoded length");
-    buf.put_u8(b'"');
+    buf.extend_from_slice(b"\"");
 }
 
 /// Writes a number or an escaped string as JSON.
 fn json<T: Serialize + ?Sized>(buf: &mut BytesMut, value: &T) {
-    serde_json::to_writer(buf.writer(), value).expect("writing to a buffer cannot fail");
+    serde_json::to_writer(Appender(buf), value).expect("writing to a buffer cannot fail");
+}
+
+/// Writes text as a JSON string. Text without escapes is copied in one step.
+#[expect(clippy::needless_bitwise_bool, reason = "only a loop without branches is vectorized")]
+fn string(buf: &mut BytesMut, text: &str) {
+    let needs_escape = |byte: &u8| (*byte < b' ') | (*byte == b'"') | (*byte == b'\\');
+    let has_escape = |part: &[u8]| part.iter().fold(false, |found, it| found | needs_escape(it));
+    if text.as_bytes().chunks(64).any(has_escape) {
+        return json(buf, text);
+    }
+    buf.extend_from_slice(b"\"");
+    buf.extend_from_slice(text.as_bytes());
+    buf.extend_from_slice(b"\"");
+}
+
+/// A writer whose calls are inlined, unlike those of `BufMut::writer`. Each escape takes two.
+struct Appender<'a>(&'a mut BytesMut);
+
+impl io::Write for Appender<'_> {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    #[inline]
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -307,6 +341,18 @@ mod tests {
             }
         }
         String::from_utf8(buf.to_vec()).unwrap()
+    }
+
+    #[test]
+    fn a_string_is_escaped_wherever_its_special_character_is() {
+        for special in (0..=0x7f).map(char::from).chain(['é', '\u{2028}']) {
+            for position in [0, 63, 64, 130] {
+                let text = format!("{}{special}y", "x".repeat(position));
+                let mut buf = BytesMut::new();
+                string(&mut buf, &text);
+                assert_eq!(buf, serde_json::to_vec(&text).unwrap(), "{text:?}");
+            }
+        }
     }
 
     #[test]

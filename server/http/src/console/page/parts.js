@@ -91,6 +91,12 @@ export function Action({ title, action, run, close, danger = false, name, dismis
     </${Dialog}>`;
 }
 
+/** Refuses to create something under a name that exists, and offers to change that thing.
+ * @param {{ what: string, offer: string, accept: () => void }} props */
+export const NameTaken = ({ what, offer, accept }) =>
+    html`<p class="notice bad" role="alert">A ${what} with this name exists, so nothing was changed.</p>
+        <div><button type="button" onClick=${accept}>${offer}</button></div>`;
+
 /** A field with its name.
  * @param {{ label: string, value: string | number, set: (value: string) => void, [more: string]: any }} props */
 export function Field({ label, value, set, options, rows, ...more }) {

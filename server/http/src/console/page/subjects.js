@@ -1,7 +1,7 @@
 // @ts-check
 /** How the subjects of the schema registry relate to topics. */
 
-import { path } from './api.js';
+import { get, path } from './api.js';
 import { useLive } from './live.js';
 import { usePermissions } from './permissions.js';
 
@@ -15,10 +15,16 @@ export const topicOf = (subject) => subject.replace(/-(key|value)$/, '') || subj
  * @param {string} subject */
 export const useSubjectPermissions = (subject) => usePermissions(subject === '' ? undefined : { topic: topicOf(subject) });
 
+/** A subject sorts before all others that start with its name.
+ * @param {string} subject @returns {string} */
+const firstWithPrefix = (subject) => `subjects?subjectPrefix=${path(subject)}&limit=1`;
+
+/** @param {string} subject @returns {Promise<boolean>} */
+export const hasSubject = async (subject) => (await get(firstWithPrefix(subject)))[0] === subject;
+
 /** Returns whether a subject exists, or null until the registry has responded. A failure counts as a missing subject.
  * @param {string} subject @returns {boolean | null} */
 export function useHasSubject(subject) {
-    // A subject sorts before all others that start with its name.
-    const { data, error } = useLive(`subjects?subjectPrefix=${path(subject)}&limit=1`, REFRESH_MS);
+    const { data, error } = useLive(firstWithPrefix(subject), REFRESH_MS);
     return data === null && error === null ? null : data?.[0] === subject;
 }

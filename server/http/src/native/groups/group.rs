@@ -1,14 +1,17 @@
 //! `GET /v1/groups`, `GET` and `DELETE /v1/groups/{group}`, `GET /v1/groups/{group}/lag`.
 
+use super::offsets::{check_no_members, forgetting};
 use crate::auth::RequestPrincipal;
 use crate::derives::ToSchema;
 use crate::extract::{GroupPath, QueryParams};
+use crate::native::guard::GuardParams;
+#[cfg(test)]
+use crate::native::guard::Preview;
 use crate::native::held_back::HeldBack;
-use crate::native::topic::TimeParams;
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::response::Response;
 use protocol::api::{GroupSummary, GroupView, LagSample, LagView};
 use serde::Serialize;
 use server_core::error::Error;
@@ -96,16 +99,20 @@ pub(super) async fn describe(
 /// Deletes a group that has no members, and its offsets.
 #[openapi_macros::operation(
     delete, path = "/v1/groups/{group}", tag = "groups",
-    params(("group" = String, Path, description = "The group"), TimeParams),
-    responses((status = 204, description = "The group was deleted"))
+    params(("group" = String, Path, description = "The group"), GuardParams),
+    responses((status = 200, description = "The result of a dry run", body = Preview), (status = 204, description = "The group was deleted"))
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,
+    principal: RequestPrincipal,
     GroupPath(group): GroupPath,
-    QueryParams(query): QueryParams<TimeParams>,
-) -> Result<StatusCode, Error> {
-    state.broker.groups().delete(&group, state.deadline(query.timeout_ms)?).await?;
-    Ok(StatusCode::NO_CONTENT)
+    QueryParams(query): QueryParams<GuardParams>,
+) -> Result<Response, Error> {
+    let groups = state.broker.groups();
+    check_no_members(groups.members_with_hosts(&group).await?.len())?;
+    let change = forgetting(&state, &group, None).await?;
+    let deletion = groups.delete(&group, state.deadline(query.timeout_ms)?);
+    query.delete(&state, &principal, change, deletion).await
 }
 
 /// Returns a group's lag, per partition and in total.

@@ -5,16 +5,21 @@ use crate::auth::RequestPrincipal;
 use crate::derives::{IntoParams, ToSchema};
 use crate::extract::document::JsonBody;
 use crate::extract::{GroupPath, MemberPath, QueryParams};
+use crate::native::guard::GuardParams;
+#[cfg(test)]
+use crate::native::guard::Preview;
 use crate::native::topic::TimeParams;
 use crate::records::{Incarnation, parse_partition_list, topic_partition};
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
+use axum::response::Response;
 use protocol::TopicPartition;
 use protocol::api::CommittedOffset;
 use serde::{Deserialize, Serialize};
 use server_broker::{CommitOffsets, Confirmation, NewOffset};
+use server_broker::{GuardedChange, NewStarts};
 use server_core::coordinator::{Committer, GroupName, MemberId};
 use server_core::error::{Error, ErrorKind};
 use server_core::security::{Operation, ResourceKind};
@@ -35,6 +40,26 @@ pub(super) struct PartitionFilterParams {
     /// The partitions, as `topic:partition,…`. Defaults to all partitions with a committed offset.
     #[param(example = "orders:0,orders:1")]
     partitions: Option<String>,
+    /// Request timeout in milliseconds, at most 120000. Defaults to 30000.
+    #[param(minimum = 0, maximum = 120_000)]
+    timeout_ms: Option<u64>,
+}
+
+/// The query parameters of a deletion of offsets.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct DeletionParams {
+    /// The partitions, as `topic:partition,…`. Defaults to all partitions with a committed offset.
+    #[param(example = "orders:0,orders:1")]
+    partitions: Option<String>,
+    /// Change nothing, and report in `impact` what the deletion would destroy.
+    dry_run: Option<bool>,
+    /// The `confirm` of a dry run, which accepts the losses that it has shown.
+    confirm: Option<String>,
+    /// Accept any loss. Without this or `confirm`, the deletion fails with 409 if the group has
+    /// unread records there.
+    accept_loss: Option<bool>,
     /// Request timeout in milliseconds, at most 120000. Defaults to 30000.
     #[param(minimum = 0, maximum = 120_000)]
     timeout_ms: Option<u64>,
@@ -166,7 +191,11 @@ pub(super) async fn committed(
 ) -> Result<Json<Committed>, Error> {
     let partitions = query.partitions.as_deref().map(parse_partition_list).transpose()?;
     principal.check_partitions(Operation::Describe, partitions.iter().flatten())?;
-    let mut offsets = state.broker.groups().committed_offsets(&group, partitions).await?;
+    let offsets = state.broker.groups().committed_offsets(&group, partitions);
+    let offsets = tokio::time::timeout_at(state.deadline(query.timeout_ms)?, offsets).await;
+    let mut offsets = offsets.map_err(|_elapsed| {
+        Error::new(ErrorKind::ReadTimedOut, "the coordinator did not respond in time")
+    })??;
     offsets.retain(|offset| principal.sees(ResourceKind::Topic, &offset.topic));
     Ok(Json(Committed { offsets }))
 }
@@ -198,15 +227,15 @@ pub(super) async fn commit(
 /// Deletes the committed offsets of partitions that are not assigned to a member.
 #[openapi_macros::operation(
     delete, path = "/v1/groups/{group}/offsets", tag = "groups",
-    params(("group" = String, Path, description = "The group"), PartitionFilterParams),
-    responses((status = 204, description = "The offsets were deleted"))
+    params(("group" = String, Path, description = "The group"), DeletionParams),
+    responses((status = 200, description = "The result of a dry run", body = Preview), (status = 204, description = "The offsets were deleted"))
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     GroupPath(group): GroupPath,
-    QueryParams(query): QueryParams<PartitionFilterParams>,
-) -> Result<StatusCode, Error> {
+    QueryParams(query): QueryParams<DeletionParams>,
+) -> Result<Response, Error> {
     let deadline = state.deadline(query.timeout_ms)?;
     let partitions = if let Some(list) = query.partitions.as_deref() {
         parse_partition_list(list)?
@@ -214,8 +243,35 @@ pub(super) async fn delete(
         visible_partitions(&state, &principal, &group).await?
     };
     principal.check_partitions(Operation::Read, &partitions)?;
-    state.broker.groups().delete_offsets(&group, partitions, deadline).await?;
-    Ok(StatusCode::NO_CONTENT)
+    let change = forgetting(&state, &group, Some(&partitions)).await?;
+    let deletion = state.broker.groups().delete_offsets(&group, partitions, deadline);
+    let DeletionParams { dry_run, confirm, accept_loss, timeout_ms, .. } = query;
+    let guard = GuardParams { dry_run, confirm, accept_loss, timeout_ms };
+    guard.delete(&state, &principal, change, deletion).await
+}
+
+/// Returns the change that deletes all offsets of a group, or those of some partitions.
+pub(super) async fn forgetting(
+    state: &HttpState,
+    group: &GroupName,
+    only: Option<&[TopicPartition]>,
+) -> Result<GuardedChange, Error> {
+    let mut ends = NewStarts::new();
+    for row in state.broker.groups().committed_offsets(group, None).await? {
+        let at = topic_partition(&row.topic, row.partition)?;
+        if only.is_none_or(|only| only.contains(&at)) {
+            ends.insert(at, u64::MAX);
+        }
+    }
+    Ok(GuardedChange::MoveOffsets(group.clone(), ends))
+}
+
+/// Fails as the change itself would, so that nobody accepts its losses in vain.
+pub(super) fn check_no_members(members: usize) -> Result<(), Error> {
+    if members == 0 {
+        return Ok(());
+    }
+    Err(Error::new(ErrorKind::GroupNotEmpty, format!("the group has members: {members}")))
 }
 
 /// Commits offsets as a member; an empty body commits the records up to `delivery`.

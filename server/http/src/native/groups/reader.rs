@@ -167,6 +167,7 @@ impl GroupStream {
             member: self.member.clone(),
             wait: if commit_pending { heartbeat.min(COMMIT_INTERVAL) } else { heartbeat },
             bytes_max: self.bytes_max,
+            records_max: self.records_left,
             confirmation: self.confirmation,
             gaps: Gaps::Report(self.received()),
         };

@@ -136,11 +136,12 @@ pub(super) async fn poll(
         member,
         wait: state.wait(query.wait_ms.unwrap_or(0))?,
         bytes_max: PollParams::bytes_max(query.max_bytes, &state)?,
+        records_max: query.max_records.unwrap_or(u64::MAX),
         confirmation: query.delivery.map_or(Confirmation::Missing, Confirmation::Delivery),
         gaps: Gaps::REPORT,
     };
     let bounds = PageBounds {
-        records_max: query.max_records.unwrap_or(u64::MAX),
+        records_max: poll.records_max,
         page_bytes_max: state.limits.page_bytes_max,
         decompressed_bytes_max: state.limits.inflated_bytes_max,
     };

@@ -1,20 +1,20 @@
 //! `POST /v1/groups/{group}/reset`: resetting the offsets of a group that has no members.
 
-use super::offsets::visible_partitions;
+use super::offsets::{check_no_members, visible_partitions};
 use crate::auth::RequestPrincipal;
 use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::extract::{GroupPath, QueryParams};
+use crate::native::guard::{GuardParams, Guarded};
 use crate::native::held_back::HeldBack;
-use crate::native::topic::TimeParams;
-use crate::records::{check_selection_size, topic_partitions};
+use crate::records::{check_selection_size, topic_partition, topic_partitions};
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
 use protocol::api::{PlaceView, ResetRow};
 use protocol::{InvalidValue, TopicName, timestamp};
 use serde::{Deserialize, Serialize};
-use server_broker::{ResetOffsets, ResetTo};
+use server_broker::{GuardedChange, NewStarts, ResetOffsets, ResetTo};
 use server_core::error::{Error, ErrorKind};
 use server_core::security::Operation;
 use std::time::Duration;
@@ -55,6 +55,9 @@ enum Target {
     Shift(i64),
     /// This many records before the end. Clamped to the range of the log.
     Last(u64),
+    /// The `offsets` of a dry run, without `topics` or `partitions`. The reset fails with 409 if
+    /// the group has committed others since, and repeating it changes nothing.
+    Previewed(Vec<ResetRow>),
 }
 
 /// A time as a number or as text.
@@ -79,16 +82,27 @@ pub(super) struct ResetDone {
     held_back: HeldBack,
 }
 
+/// A validated [`Target`].
+#[derive(Debug, PartialEq, Eq)]
+enum Plan {
+    Resolve(ResetTo),
+    Previewed(Vec<ResetRow>),
+}
+
 impl Target {
-    fn parse(self) -> Result<ResetTo, Error> {
+    fn parse(self) -> Result<Plan, Error> {
         let invalid = |message: String| Error::new(ErrorKind::InvalidRequest, message);
-        Ok(match self {
+        Ok(Plan::Resolve(match self {
+            Self::Previewed(rows) => return Ok(Plan::Previewed(rows)),
             Self::Earliest => ResetTo::Earliest,
             Self::Latest => ResetTo::Latest,
             Self::Offset(offset) => ResetTo::Offset(offset),
             Self::Shift(records) => ResetTo::Shift(records),
             Self::Last(records) => ResetTo::Last(records),
-            Self::Timestamp(Time::Ms(ms)) => ResetTo::Timestamp(ms),
+            Self::Timestamp(Time::Ms(ms)) => ResetTo::Timestamp(
+                timestamp::check_millis(ms)
+                    .map_err(|reason| invalid(format!("timestamp {ms}: {reason}")))?,
+            ),
             Self::Timestamp(Time::Text(text)) => {
                 let ms = timestamp::parse(&text)
                     .map_err(|reason| invalid(format!("timestamp {text:?}: {reason}")))?;
@@ -100,7 +114,7 @@ impl Target {
                 })?;
                 ResetTo::Duration(duration)
             }
-        })
+        }))
     }
 }
 
@@ -115,7 +129,7 @@ fn parse_duration(text: &str) -> Option<Duration> {
 /// Resets a group's committed offsets; `dry_run` only reports the result.
 #[openapi_macros::operation(
     post, path = "/v1/groups/{group}/reset", tag = "groups",
-    params(("group" = String, Path, description = "The group; created if it does not exist"), TimeParams),
+    params(("group" = String, Path, description = "The group; created if it does not exist"), GuardParams),
     request_body = Reset,
     responses((status = 200, description = "The old and new offset of each partition", body = ResetDone))
 )]
@@ -123,34 +137,59 @@ pub(super) async fn reset(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     GroupPath(group): GroupPath,
-    QueryParams(query): QueryParams<TimeParams>,
+    QueryParams(mut query): QueryParams<GuardParams>,
     JsonBody(Reset { to, topics, partitions, dry_run }): JsonBody<Reset>,
-) -> Result<Json<ResetDone>, Error> {
+) -> Result<Json<Guarded<ResetDone>>, Error> {
+    let dry_run = dry_run || query.is_dry_run();
+    query.dry_run = Some(dry_run);
+    let (groups, deadline) = (state.broker.groups(), state.deadline(query.timeout_ms)?);
     check_selection_size(topics.len())?;
     let topics: Result<Vec<_>, InvalidValue> =
         topics.iter().map(|name| TopicName::new(name)).collect();
-    let to = to.parse()?;
-    let topics = topics?;
+    let (plan, topics) = (to.parse()?, topics?);
     let mut partitions = topic_partitions(&partitions)?;
-    if topics.is_empty() && partitions.is_empty() {
-        partitions = visible_partitions(&state, &principal, &group).await?;
-        // The broker would treat an empty selection as all partitions, including the hidden ones.
-        if partitions.is_empty() {
-            return Ok(Json(ResetDone {
-                dry_run,
-                offsets: Vec::new(),
-                held_back: HeldBack::default(),
-            }));
+    let selects_all = topics.is_empty() && partitions.is_empty();
+    let offsets = match plan {
+        Plan::Previewed(rows) if selects_all => rows,
+        Plan::Previewed(_) => {
+            let message = "previewed has its own partitions, so it excludes topics and partitions";
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
+        Plan::Resolve(_) if query.confirm.is_some() => {
+            let message =
+                "confirm applies the offsets of its dry run, so send them in to.previewed";
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
+        }
+        Plan::Resolve(to) => {
+            if selects_all {
+                partitions = visible_partitions(&state, &principal, &group).await?;
+            }
+            principal.check_topics(Operation::Read, &topics)?;
+            principal.check_partitions(Operation::Read, &partitions)?;
+            // The broker would treat an empty selection as all partitions, including hidden ones.
+            if topics.is_empty() && partitions.is_empty() {
+                Vec::new()
+            } else {
+                let group = group.clone();
+                let reset = ResetOffsets { group, topics, partitions, to, dry_run: true };
+                groups.reset_offsets(reset, deadline).await?
+            }
+        }
+    };
+    let start = |row: &ResetRow| Ok((topic_partition(&row.topic, row.partition)?, row.to));
+    let starts = offsets.iter().map(start).collect::<Result<NewStarts, Error>>()?;
+    principal.check_partitions(Operation::Read, starts.keys())?;
+    if !dry_run && !offsets.is_empty() {
+        check_no_members(groups.members_with_hosts(&group).await.map_or(0, |it| it.len()))?;
     }
-    principal.check_topics(Operation::Read, &topics)?;
-    principal.check_partitions(Operation::Read, &partitions)?;
-    let reset = ResetOffsets { group, topics, partitions, to, dry_run };
-    let offsets =
-        state.broker.groups().reset_offsets(reset, state.deadline(query.timeout_ms)?).await?;
+    let change = GuardedChange::MoveOffsets(group.clone(), starts);
+    let report = query.check(&state, &principal, &[change]).await?;
+    if !dry_run {
+        groups.apply_reset(&group, &offsets, deadline).await?;
+    }
     let partitions = offsets.iter().map(|row| (row.topic.as_str(), row.partition)).collect();
     let held_back = HeldBack::of_partitions(&state, &principal, partitions).await;
-    Ok(Json(ResetDone { dry_run, offsets, held_back }))
+    Ok(report.with(ResetDone { dry_run, offsets, held_back }))
 }
 
 #[cfg(test)]
@@ -180,14 +219,15 @@ mod tests {
             ("{\"offset\":7}", ResetTo::Offset(7)),
             ("{\"shift\":-10}", ResetTo::Shift(-10)),
             ("{\"last\":10}", ResetTo::Last(10)),
-            ("{\"timestamp\":17}", ResetTo::Timestamp(17)),
+            ("{\"timestamp\":1790000000000}", ResetTo::Timestamp(1_790_000_000_000)),
             ("{\"timestamp\":\"1970-01-01T00:00:01Z\"}", ResetTo::Timestamp(1000)),
             ("{\"duration\":\"PT1M\"}", ResetTo::Duration(Duration::from_mins(1))),
         ];
         for (text, expected) in cases {
-            assert_eq!(parse(text).unwrap(), expected, "{text}");
+            assert_eq!(parse(text).unwrap(), Plan::Resolve(expected), "{text}");
         }
-        for invalid in ["{\"timestamp\":\"noon\"}", "{\"duration\":\"P1M\"}"] {
+        for invalid in ["{\"timestamp\":\"noon\"}", "{\"timestamp\":17}", "{\"duration\":\"P1M\"}"]
+        {
             assert_eq!(parse(invalid).unwrap_err().kind, ErrorKind::InvalidRequest, "{invalid}");
         }
     }

@@ -13,6 +13,8 @@ use axum::extract::State;
 use protocol::api::JobsAtRisk;
 use protocol::{PartitionId, TopicPartition};
 use serde::Deserialize;
+use server_broker::{Consent, GuardedChange};
+use server_core::coordinator::GroupName;
 use server_core::error::{Error, ErrorKind};
 use server_core::security::ResourceKind;
 use std::collections::BTreeMap;
@@ -42,7 +44,7 @@ pub(super) struct FirstKept {
 
 /// Counts the scheduled jobs that a change would remove before their delivery time.
 ///
-/// Changes nothing.
+/// Changes nothing. The dry run of the change itself also reports its other losses.
 #[openapi_macros::operation(
     post, path = "/v1/topics/{topic}/scheduled/at-risk", tag = "queues", params(TopicPath),
     request_body = PlannedRemoval,
@@ -54,15 +56,13 @@ pub(super) async fn count(
     TopicPath(topic): TopicPath,
     JsonBody(planned): JsonBody<PlannedRemoval>,
 ) -> Result<Json<JobsAtRisk>, Error> {
-    let queues = state.broker.queues();
-    let count = match planned {
+    let sees = |name: &str| principal.sees(ResourceKind::Group, name);
+    let change = match planned {
         PlannedRemoval { config: Some(changes), before: None, queue: None } => {
-            let changes = settings_as_strings(changes);
-            queues.at_risk_from_settings(&topic, &changes).await.map_err(as_body_error)?
+            GuardedChange::Settings(topic, settings_as_strings(changes))
         }
         PlannedRemoval { config: None, before: Some(offsets), queue } => {
-            if let Some(name) = queue.as_ref().filter(|it| !principal.sees(ResourceKind::Group, it))
-            {
+            if let Some(name) = queue.as_ref().filter(|it| !sees(it)) {
                 return Err(Error::new(
                     ErrorKind::UnknownQueue,
                     format!("no queue named {name:?}"),
@@ -71,12 +71,17 @@ pub(super) async fn count(
             let place = |it: &FirstKept| {
                 (TopicPartition::new(topic.clone(), PartitionId(it.partition)), it.offset)
             };
-            queues.at_risk_below(offsets.iter().map(place).collect(), queue.as_deref()).await?
+            let starts = offsets.iter().map(place).collect();
+            match queue {
+                Some(queue) => GuardedChange::ResetQueue(GroupName::new(&queue)?, starts),
+                None => GuardedChange::Trim(starts),
+            }
         }
         _ => {
             let message = "specify exactly one of config and before; queue goes with before";
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
     };
-    Ok(Json(count))
+    let count = state.broker.guard().admit(&[change], Consent::All, &sees).await;
+    count.map(Json).map_err(as_body_error)
 }

@@ -6,15 +6,15 @@ use crate::codec::strict_json::SettingText;
 use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::extract::{QueryParams, QueuePath};
-use crate::native::topic::TimeParams;
+use crate::native::guard::{GuardParams, Guarded};
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use protocol::TopicName;
-use protocol::api::{JobsAtRisk, QueueConfig, QueueView};
-use serde::{Deserialize, Serialize};
-use server_broker::{FetchFrom, QueueEdit};
+use protocol::api::{QueueConfig, QueueView};
+use serde::Deserialize;
+use server_broker::{FetchFrom, GuardedChange, QueueEdit};
 use server_core::coordinator::GroupName;
 use server_core::error::{Error, ErrorKind};
 use server_core::queue::{QUEUE_SETTINGS, QueueSettings, SettingChanges, names};
@@ -26,8 +26,8 @@ use std::sync::Arc;
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct QueueDefinition {
-    /// All topics that the queue reads. Any other topic is removed, with its progress. `PUT`
-    /// requires this field.
+    /// All topics that the queue reads. Any other topic is removed with its progress, which a `PUT`
+    /// does only if it accepts that loss. `PUT` requires this field.
     #[schema(max_items = 100)]
     topics: Option<Vec<String>>,
     /// Topics to add, whatever else the queue reads. `PATCH` accepts this field instead of
@@ -53,7 +53,7 @@ pub(super) struct QueueDefinition {
     #[schema(minimum = 1, maximum = 10_000)]
     locks_max: Option<u64>,
     /// The delay before the second delivery, in milliseconds. It doubles with each further
-    /// delivery. Defaults to 0.
+    /// delivery. Defaults to 1000.
     #[schema(maximum = 604_800_000)]
     backoff_ms: Option<u64>,
     /// The upper bound of the back-off, in milliseconds. Defaults to 3600000.
@@ -77,19 +77,6 @@ pub(super) struct QueueDefinition {
 /// Reads null as an empty name, so that a `PATCH` can remove the dead-letter topic with either.
 fn null_as_empty<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error> {
     Option::<String>::deserialize(input).map(|name| Some(name.unwrap_or_default()))
-}
-
-/// A queue after a change of its definition. The OpenAPI document calls it a [`QueueView`], because
-/// generated clients depend on that name.
-#[derive(Debug, Serialize)]
-pub(super) struct ChangedQueue {
-    /// The settings, the totals and the partitions.
-    #[serde(flatten)]
-    view: QueueView,
-    /// The scheduled jobs that the queue has lost with a topic or in a reset. Absent if there are
-    /// none.
-    #[serde(skip_serializing_if = "JobsAtRisk::is_none")]
-    scheduled_lost: JobsAtRisk,
 }
 
 impl QueueDefinition {
@@ -167,8 +154,10 @@ impl QueueDefinition {
 ///
 /// Absent settings get their defaults. Those that have no field of their own are replaced only if
 /// `overrides` is given. The queue keeps its progress in the topics that it already reads.
+/// A definition that omits one of those, or the dead-letter topic, may be an outdated one, so it
+/// fails with 409 unless the request accepts that loss.
 #[openapi_macros::operation(
-    put, path = "/v1/queues/{queue}", tag = "queues", params(QueuePath, TimeParams),
+    put, path = "/v1/queues/{queue}", tag = "queues", params(QueuePath, GuardParams),
     request_body = QueueDefinition,
     responses(
         (status = 200, description = "The queue existed", body = QueueView),
@@ -179,9 +168,9 @@ pub(super) async fn declare(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     QueuePath(name): QueuePath,
-    QueryParams(query): QueryParams<TimeParams>,
+    QueryParams(query): QueryParams<GuardParams>,
     JsonBody(definition): JsonBody<QueueDefinition>,
-) -> Result<(StatusCode, Json<ChangedQueue>), Error> {
+) -> Result<(StatusCode, Json<Guarded<QueueView>>), Error> {
     if definition.topics.is_none() {
         let message = "topics is missing; list the topics that the queue reads, or use PATCH to change only settings";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
@@ -196,24 +185,26 @@ pub(super) async fn declare(
         ..definition.authorized_edit(&state, &principal, &name, defaults)?
     };
     let existed = state.broker.cluster().metadata().has_queue(name.as_str());
-    let scheduled_lost = lost_by(&state, name.as_str(), &edit).await;
-    let deadline = state.deadline(query.timeout_ms)?;
-    let queue = if definition.create_only == Some(true) {
-        Box::pin(state.broker.queues().create(&name, edit, deadline)).await?
-    } else {
-        Box::pin(state.broker.queues().edit(&name, edit, deadline)).await?
+    let status = if existed || query.is_dry_run() { StatusCode::OK } else { StatusCode::CREATED };
+    let given = definition.given_settings()?;
+    let omitted = GuardedChange::Omit {
+        queue: name.clone(),
+        topics: edit.unsubscribe.clone(),
+        dead_letter_topic: !given.contains_key(names::DEAD_LETTER_TOPIC),
     };
-    let status = if existed { StatusCode::OK } else { StatusCode::CREATED };
-    let view = principal.describe_queue(&state, &queue).await;
-    Ok((status, Json(ChangedQueue { view, scheduled_lost })))
+    let edit = Redefinition {
+        edit,
+        omitted: Some(omitted),
+        creates_only: definition.create_only == Some(true),
+    };
+    Ok((status, Box::pin(edit.apply(&state, &principal, &name, &query)).await?))
 }
 
 /// Changes the given fields of a queue.
 ///
-/// If the queue loses scheduled jobs with a topic or in a reset, the response also has their number
-/// in `scheduled_lost`. So does that of `PUT`.
+/// A dry run returns the queue as it would be defined. So does that of `PUT`.
 #[openapi_macros::operation(
-    patch, path = "/v1/queues/{queue}", tag = "queues", params(QueuePath, TimeParams),
+    patch, path = "/v1/queues/{queue}", tag = "queues", params(QueuePath, GuardParams),
     request_body = QueueDefinition,
     responses((status = 200, description = "The changed queue", body = QueueView))
 )]
@@ -221,22 +212,51 @@ pub(super) async fn alter(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     QueuePath(name): QueuePath,
-    QueryParams(query): QueryParams<TimeParams>,
+    QueryParams(query): QueryParams<GuardParams>,
     JsonBody(definition): JsonBody<QueueDefinition>,
-) -> Result<Json<ChangedQueue>, Error> {
+) -> Result<Json<Guarded<QueueView>>, Error> {
     if definition.create_only == Some(true) {
         let message = "PATCH changes an existing queue; create_only needs PUT";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
     let edit = definition.authorized_edit(&state, &principal, &name, SettingChanges::new())?;
-    let scheduled_lost = lost_by(&state, name.as_str(), &edit).await;
-    let queue = state.broker.queues().edit(&name, edit, state.deadline(query.timeout_ms)?).await?;
-    let view = principal.describe_queue(&state, &queue).await;
-    Ok(Json(ChangedQueue { view, scheduled_lost }))
+    let edit = Redefinition { edit, omitted: None, creates_only: false };
+    Box::pin(edit.apply(&state, &principal, &name, &query)).await
 }
 
-/// Counts the scheduled jobs that an edit removes. The edit itself reports an invalid request.
-async fn lost_by(state: &HttpState, name: &str, edit: &QueueEdit) -> JobsAtRisk {
-    let count = Box::pin(state.broker.queues().at_risk_from_edit(name, edit)).await;
-    count.unwrap_or(JobsAtRisk::unknown())
+struct Redefinition {
+    edit: QueueEdit,
+    /// What the request removes without naming it.
+    omitted: Option<GuardedChange>,
+    creates_only: bool,
+}
+
+impl Redefinition {
+    async fn apply(
+        self,
+        state: &HttpState,
+        principal: &RequestPrincipal,
+        name: &GroupName,
+        query: &GuardParams,
+    ) -> Result<Json<Guarded<QueueView>>, Error> {
+        let Self { mut edit, omitted, creates_only } = self;
+        let (queues, deadline) = (state.broker.queues(), state.deadline(query.timeout_ms)?);
+        edit.validate_only = query.is_dry_run();
+        let mut changes = Vec::new();
+        if !creates_only && state.broker.cluster().metadata().has_queue(name.as_str()) {
+            queues.validate(name, &edit)?;
+            changes
+                .push(GuardedChange::ResetQueue(name.clone(), queues.fix_resets(&mut edit).await?));
+            changes.push(GuardedChange::Unsubscribe(name.clone(), edit.unsubscribe.clone()));
+            changes.extend(omitted);
+            changes.push(GuardedChange::QueueSettings(name.clone(), edit.settings.clone()));
+        }
+        let report = query.check(state, principal, &changes).await?;
+        let queue = if creates_only {
+            queues.create(name, edit, deadline).await?
+        } else {
+            queues.edit(name, edit, deadline).await?
+        };
+        Ok(report.with(principal.describe_queue(state, &queue).await))
+    }
 }

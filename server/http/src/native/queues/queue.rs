@@ -3,14 +3,17 @@
 use crate::auth::RequestPrincipal;
 use crate::derives::ToSchema;
 use crate::extract::{QueryParams, QueuePath};
+use crate::native::guard::GuardParams;
+#[cfg(test)]
+use crate::native::guard::Preview;
 use crate::native::held_back::HeldBack;
-use crate::native::topic::TimeParams;
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
-use axum::http::StatusCode;
-use protocol::api::{JobsAtRisk, QueueSummary, QueueTiming, QueueView};
+use axum::response::Response;
+use protocol::api::{QueueSummary, QueueTiming, QueueView};
 use serde::Serialize;
+use server_broker::GuardedChange;
 use server_core::error::Error;
 use server_core::metadata::Queue;
 use server_core::security::ResourceKind;
@@ -56,10 +59,6 @@ pub(super) struct QueueDescription {
     /// The open transactions in the queue's topics.
     #[serde(flatten)]
     held_back: HeldBack,
-    /// After a reset, the scheduled jobs that it has skipped. Absent if there are none.
-    #[serde(skip_serializing_if = "JobsAtRisk::is_none")]
-    #[schema(required = false)]
-    pub(super) scheduled_lost: JobsAtRisk,
 }
 
 impl QueueDescription {
@@ -70,7 +69,6 @@ impl QueueDescription {
         Self {
             view,
             next_due_at: next_due.remove(&queue.name),
-            scheduled_lost: JobsAtRisk::default(),
             timing: details.iter().map(|it| it.timing).sum(),
             delay_ms: queue.settings.delay_ms,
             held_back,
@@ -126,14 +124,15 @@ pub(super) async fn describe(
 ///
 /// Its topics keep their records.
 #[openapi_macros::operation(
-    delete, path = "/v1/queues/{queue}", tag = "queues", params(QueuePath, TimeParams),
-    responses((status = 204, description = "The queue is deleted"))
+    delete, path = "/v1/queues/{queue}", tag = "queues", params(QueuePath, GuardParams),
+    responses((status = 200, description = "The result of a dry run", body = Preview), (status = 204, description = "The queue is deleted"))
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,
+    principal: RequestPrincipal,
     QueuePath(name): QueuePath,
-    QueryParams(query): QueryParams<TimeParams>,
-) -> Result<StatusCode, Error> {
-    state.broker.queues().delete(&name, state.deadline(query.timeout_ms)?).await?;
-    Ok(StatusCode::NO_CONTENT)
+    QueryParams(query): QueryParams<GuardParams>,
+) -> Result<Response, Error> {
+    let deletion = state.broker.queues().delete(&name, state.deadline(query.timeout_ms)?);
+    query.delete(&state, &principal, GuardedChange::DeleteQueue(name.clone()), deletion).await
 }

@@ -6,14 +6,15 @@ use crate::auth::RequestPrincipal;
 use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::extract::{QueryParams, QueuePath};
+use crate::native::guard::{GuardParams, Guarded};
 use crate::native::topic::TimeParams;
 use crate::records::topic_partition;
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
-use protocol::{PartitionId, TopicName, TopicPartition};
+use protocol::{PartitionId, TopicName, TopicPartition, timestamp};
 use serde::{Deserialize, Serialize};
-use server_broker::FetchFrom;
+use server_broker::{FetchFrom, GuardedChange, QueueEdit};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Image, Queue};
 use server_core::security::Operation;
@@ -103,10 +104,10 @@ impl QueueReset {
     fn positions(&self, image: &Image, queue: &Queue) -> Result<Positions, Error> {
         let from = match (self.to, self.timestamp, &self.offsets) {
             (Some(start), None, None) => start.into(),
-            (None, Some(ms), None) if ms < 0 => {
-                return Err(invalid(&format!("timestamp {ms}: must not be negative")));
-            }
-            (None, Some(ms), None) => FetchFrom::Timestamp(ms),
+            (None, Some(ms), None) => FetchFrom::Timestamp(
+                timestamp::check_millis(ms)
+                    .map_err(|reason| invalid(&format!("timestamp {ms}: {reason}")))?,
+            ),
             (None, None, Some(offsets)) if self.topic.is_none() => return positions(offsets),
             _ => {
                 return Err(invalid(
@@ -170,9 +171,9 @@ pub(super) async fn redrive(
 /// Restarts a queue at another position.
 ///
 /// The affected partitions lose their locks, delivery counts, dead records, cancellations and
-/// totals.
+/// totals. A dry run returns the unchanged queue.
 #[openapi_macros::operation(
-    post, path = "/v1/queues/{queue}/reset", tag = "queues", params(QueuePath, TimeParams),
+    post, path = "/v1/queues/{queue}/reset", tag = "queues", params(QueuePath, GuardParams),
     request_body = QueueReset,
     responses((status = 200, description = "The queue after the reset", body = QueueDescription))
 )]
@@ -180,17 +181,23 @@ pub(super) async fn reset(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     QueuePath(name): QueuePath,
-    QueryParams(query): QueryParams<TimeParams>,
+    QueryParams(query): QueryParams<GuardParams>,
     JsonBody(request): JsonBody<QueueReset>,
-) -> Result<Json<QueueDescription>, Error> {
-    let queue = principal.readable_queue(&state, name.as_str())?;
+) -> Result<Json<Guarded<QueueDescription>>, Error> {
+    let mut queue = principal.readable_queue(&state, name.as_str())?;
     let reset = request.positions(&state.broker.cluster().metadata(), &queue)?;
     principal.check_partitions(Operation::Read, reset.keys())?;
     let deadline = state.deadline(query.timeout_ms)?;
-    let (queue, lost) = state.broker.queues().reset(&name, reset, deadline).await?;
-    let mut description = QueueDescription::of(&state, &principal, &queue).await;
-    description.scheduled_lost = lost;
-    Ok(Json(description))
+    let queues = state.broker.queues();
+    let mut edit = QueueEdit { reset, validate_only: query.is_dry_run(), ..QueueEdit::default() };
+    queues.validate(&name, &edit)?;
+    let change = GuardedChange::ResetQueue(name.clone(), queues.fix_resets(&mut edit).await?);
+    let report = query.check(&state, &principal, &[change]).await?;
+    let changed = queues.edit(&name, edit, deadline).await?;
+    if !query.is_dry_run() {
+        queue = changed;
+    }
+    Ok(report.with(QueueDescription::of(&state, &principal, &queue).await))
 }
 
 fn invalid(message: &str) -> Error {

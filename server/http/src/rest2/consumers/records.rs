@@ -83,6 +83,7 @@ pub(super) async fn poll(
         member,
         wait: fetch_limits::wait(&state, &[query.timeout, configured_ms]),
         bytes_max: fetch_limits::bytes_max(&state, query.max_bytes),
+        records_max: u64::MAX,
         confirmation: query.delivery.map_or(Confirmation::Connection, Confirmation::Delivery),
         gaps: Gaps::Skip,
     };

@@ -10,6 +10,7 @@ use protocol::kafka::ErrorCode;
 use protocol::kafka::consumer_group_describe::{Assignment, TopicPartitions};
 use protocol::kafka::list_groups::ListedGroup;
 use protocol::kafka::share_group_describe::{DescribedGroup, Member, Request, Response};
+use server_broker::GuardedChange;
 use server_core::coordinator::GroupName;
 use server_core::coordinator::share::ShareGroups;
 use server_core::queue::names;
@@ -100,6 +101,13 @@ pub(crate) fn list(client: &Client) -> impl Iterator<Item = ListedGroup> {
 /// Deletes a share group without members, including its settings. The caller checks the permission.
 pub(crate) async fn delete(client: &Client, name: &GroupName) -> Result<(), ShareError> {
     check_empty(client, name).await?;
+    let change = GuardedChange::DeleteQueue(name.clone());
+    client
+        .broker()
+        .guard()
+        .admit_as_in_kafka(change, &client.permissions())
+        .await
+        .map_err(coordinator_error)?;
     let deadline = Instant::now() + EDIT_TIMEOUT;
     client.broker().queues().delete(name, deadline).await.map_err(coordinator_error)
 }

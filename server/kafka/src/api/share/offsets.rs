@@ -10,6 +10,7 @@ use protocol::kafka::{
     ErrorCode, alter_share_group_offsets as alter, delete_share_group_offsets as delete,
     describe_share_group_offsets as describe,
 };
+use server_broker::GuardedChange;
 use server_broker::{FetchFrom, QueueEdit};
 use server_core::coordinator::GroupName;
 use server_core::error::ErrorKind;
@@ -189,9 +190,23 @@ async fn try_delete(
     Ok(delete::Response { responses, ..Default::default() })
 }
 
-async fn apply(client: &Client, name: &GroupName, edit: QueueEdit) -> Result<(), ShareError> {
+async fn apply(client: &Client, name: &GroupName, mut edit: QueueEdit) -> Result<(), ShareError> {
     let queues = client.broker().queues();
-    queues.check_edit_keeps_jobs(name.as_str(), &edit).await.map_err(coordinator_error)?;
+    if client.broker().cluster().metadata().has_queue(name.as_str()) {
+        let starts = queues.fix_resets(&mut edit).await.map_err(coordinator_error)?;
+        let changes = [
+            GuardedChange::ResetQueue(name.clone(), starts),
+            GuardedChange::Unsubscribe(name.clone(), edit.unsubscribe.clone()),
+        ];
+        for change in changes {
+            client
+                .broker()
+                .guard()
+                .admit_as_in_kafka(change, &client.permissions())
+                .await
+                .map_err(coordinator_error)?;
+        }
+    }
     let edit = queues.edit_share_group(name, edit, Instant::now() + EDIT_TIMEOUT);
     Box::pin(edit).await.map(drop).map_err(coordinator_error)
 }

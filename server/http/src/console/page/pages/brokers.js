@@ -14,6 +14,8 @@ import { WhatIf } from './what-if.js';
 
 /** The maximum number of partitions that a dialog names. */
 const NAMED_MAX = 10;
+/** The pause between two verdicts of an open dialog. */
+const VERDICT_MS = 2000;
 
 /** What can be done with a broker: the state that it gets, and what that means. */
 const CHANGES = {
@@ -25,34 +27,48 @@ const CHANGES = {
     ],
 };
 
+/** @typedef {{ isSafe: boolean, text: string }} Verdict */
+
 /** What a broker that leaves would set in motion, or what is in the way of stopping one.
- * @param {{ broker: any, state: keyof typeof CHANGES }} props */
-function Effects({ broker, state }) {
-    const [told, tell] = useState(/** @type {{ text: string, error: Error | null }} */ ({ text: '', error: null }));
+ * @param {number} id @param {keyof typeof CHANGES} state @returns {Promise<Verdict>} */
+async function verdictOn(id, state) {
+    if (state === 'active') return { isSafe: true, text: '' };
+    if (state === 'leaving') {
+        const { moves } = await call('POST', 'v1/moves', { body: { away_from: [id], dry_run: true } });
+        return { isSafe: true, text: `${plural(moves.length, 'replica')} would move.` };
+    }
+    const stop = await get(`v1/brokers/${id}/safe-to-stop`);
+    let text = stop.safe
+        ? 'The broker can be stopped now: every replicated partition keeps its quorum.'
+        : `The broker cannot be stopped yet: ${(stop.reasons ?? stop.in_the_way).join('; ')}.`;
+    if (stop.unavailable?.length) {
+        const names = stop.unavailable.slice(0, NAMED_MAX).join(', ') + (stop.unavailable.length > NAMED_MAX ? ' and more' : '');
+        text += ` While it is stopped, ${plural(stop.unavailable.length, 'partition')} without another replica will be unavailable: ${names}.`;
+    }
+    return { isSafe: stop.safe, text };
+}
+
+/** @param {{ id: number, state: keyof typeof CHANGES, close: () => void }} props */
+function StateChange({ id, state, close }) {
+    const [verdict, setVerdict] = useState(/** @type {Verdict | null} */ (null));
+    const renew = async () => {
+        const next = await verdictOn(id, state).catch((error) => ({ isSafe: false, text: error.message }));
+        setVerdict(next);
+        return next;
+    };
     useEffect(() => {
-        const asked = {
-            draining: async () => {
-                const stop = await get(`v1/brokers/${broker.id}/safe-to-stop`);
-                const verdict = stop.safe
-                    ? 'The broker can be stopped now: every replicated partition keeps its quorum.'
-                    : `The broker cannot be stopped yet: ${(stop.reasons ?? stop.in_the_way).join('; ')}.`;
-                if (!stop.unavailable?.length) return verdict;
-                const names = stop.unavailable.slice(0, NAMED_MAX).join(', ') + (stop.unavailable.length > NAMED_MAX ? ' and more' : '');
-                const partitions = plural(stop.unavailable.length, 'partition');
-                return `${verdict} While it is stopped, ${partitions} without another replica will be unavailable: ${names}.`;
-            },
-            leaving: async () => {
-                const { moves } = await call('POST', 'v1/moves', { body: { away_from: [broker.id], dry_run: true } });
-                return `${plural(moves.length, 'replica')} would move.`;
-            },
-            active: async () => '',
-        };
-        asked[state]().then(
-            (text) => tell({ text, error: null }),
-            (error) => tell({ text: '', error }),
-        );
-    }, []);
-    return html`<${Failure} error=${told.error} />${told.text && html`<p>${told.text}</p>`}`;
+        const timer = setTimeout(renew, verdict === null ? 0 : VERDICT_MS);
+        return () => clearTimeout(timer);
+    }, [verdict]);
+    const run = async () => {
+        if (verdict?.isSafe && !(await renew()).isSafe) throw new Error('Nothing was changed, because the verdict above is new.');
+        await call('PATCH', `v1/brokers/${id}`, { body: { state } });
+    };
+    const [action, meaning] = CHANGES[state];
+    const isFinal = state === 'leaving';
+    return html`<${Action} title=${`${action}: broker ${id}`} action=${action} danger=${isFinal} name=${isFinal ? `broker ${id}` : undefined}
+        run=${run} close=${close} disabled=${verdict === null}>
+        <p>${meaning}</p>${verdict?.text && html`<p class=${verdict.isSafe ? '' : 'notice bad'} role="status">${verdict.text}</p>`}</${Action}>`;
 }
 
 function Broker({ broker, cluster, activity, may, change }) {
@@ -93,10 +109,6 @@ export default function Brokers({ cluster, may }) {
     const settings = useLive(may.cluster('describe-configs') ? 'v1/cluster/config' : null, 30_000);
     const [wanted, want] = useState(/** @type {{ broker: any, state: keyof typeof CHANGES } | null} */ (null));
     if (!cluster) return html`<${Empty}>Loading …</${Empty}>`;
-    const run = async () => {
-        if (wanted) await call('PATCH', `v1/brokers/${wanted.broker.id}`, { body: { state: wanted.state } });
-    };
-    const isFinal = wanted?.state === 'leaving';
     return html`
         <div class="head"><h1>Brokers</h1><${Pill}>feature level ${cluster.feature_level}</${Pill}><span class="faint">cluster ${cluster.cluster_id}</span></div>
         <${Failure} error=${activity.error} />
@@ -109,10 +121,5 @@ export default function Brokers({ cluster, may }) {
             html`<section class="fields"><h2>Dynamic cluster settings</h2>
             <${SettingsTable} settings=${settings.data.config} url="v1/cluster/config" mayAlter=${may.cluster('alter-configs')} changed=${settings.reload} /></section>`
         }
-        ${
-            wanted &&
-            html`<${Action} title=${`${CHANGES[wanted.state][0]}: broker ${wanted.broker.id}`} action=${CHANGES[wanted.state][0]} danger=${isFinal}
-            name=${isFinal ? `broker ${wanted.broker.id}` : undefined} run=${run} close=${() => want(null)}>
-            <p>${CHANGES[wanted.state][1]}</p><${Effects} broker=${wanted.broker} state=${wanted.state} /></${Action}>`
-        }`;
+        ${wanted && html`<${StateChange} id=${wanted.broker.id} state=${wanted.state} close=${() => want(null)} />`}`;
 }

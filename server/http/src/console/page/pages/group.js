@@ -1,16 +1,17 @@
 // @ts-check
 /** One consumer group: its members, how far it is in each partition, and where it is to go on. */
 
-import { call, mayWrite, path } from '../api.js';
+import { mayWrite, path } from '../api.js';
 import { Chart } from '../chart.js';
 import { ago, count, plural, short, span } from '../format.js';
 import { Unknown } from '../health.js';
-import { html, useEffect, useState } from '../html.js';
+import { html, useState } from '../html.js';
 import { useLive } from '../live.js';
-import { Action, Empty, Failure, Field, Pill } from '../parts.js';
+import { Empty, Failure, Field, Pill } from '../parts.js';
 import { Denied, usePermissions } from '../permissions.js';
 import { go, href } from '../route.js';
 import { Table } from '../table.js';
+import { Guarded } from './guard.js';
 import { HeldBack } from './held-back.js';
 
 const TARGETS = {
@@ -21,58 +22,37 @@ const TARGETS = {
     offset: 'Specific offset',
 };
 
+/** @param {import('./guard.js').Preview} preview */
+function newOffsets({ offsets, held_back: heldBack }) {
+    const rows = offsets.map(
+        (/** @type {any} */ row) =>
+            html`<tr><td><div class="cell">${row.topic}/${row.partition}</div></td><td class="number">${row.from === null ? 'none' : count(row.from)}</td><td class="number">${count(row.to)}</td></tr>`,
+    );
+    return html`<${HeldBack} partitions=${heldBack} />
+        <div class="table" tabindex="0" role="region" aria-label="What changes" style=${{ maxHeight: '260px' }}><table><thead><tr><th scope="col">Partition</th>
+            <th scope="col" class="number">Current offset</th><th scope="col" class="number">New offset</th></tr></thead><tbody>${rows}</tbody></table></div>`;
+}
+
 function Reset({ name, offsets, close, changed }) {
     const [kind, setKind] = useState('earliest');
     const [value, setValue] = useState('');
     const [place, setPlace] = useState('');
-    const [preview, setPreview] = useState(/** @type {{ rows: any[], held?: any[], error: Error | null }} */ ({ rows: [], error: null }));
     const places = Object.fromEntries(
         offsets.map((/** @type {any} */ it) => [`${it.topic}/${it.partition}`, `${it.topic}, partition ${it.partition}`]),
     );
     const topics = Object.fromEntries(offsets.map((/** @type {any} */ it) => [it.topic, `${it.topic}, all partitions`]));
     const isNumber = kind === 'offset' || kind === 'shift';
     const needs = isNumber || kind === 'timestamp';
-    const ask = (/** @type {boolean} */ isTrial) => {
-        const to = needs ? { [kind]: isNumber ? Number(value) : value } : kind;
-        const at = place.lastIndexOf('/');
-        const where =
-            place === ''
-                ? {}
-                : at < 0
-                  ? { topics: [place] }
-                  : { partitions: [{ topic: place.slice(0, at), partition: Number(place.slice(at + 1)) }] };
-        return call('POST', `v1/groups/${path(name)}/reset`, { body: { to, dry_run: isTrial, ...where } });
-    };
-    useEffect(() => {
-        if (needs && value === '') return setPreview({ rows: [], error: null });
-        let isLast = true;
-        ask(true).then(
-            (answer) => isLast && setPreview({ rows: answer.offsets, held: answer.held_back, error: null }),
-            (error) => isLast && setPreview({ rows: [], error }),
-        );
-        return () => {
-            isLast = false;
-        };
-    }, [kind, value, place]);
-    const run = async () => {
-        await ask(false);
-        changed();
-    };
-    const rows = preview.rows.map(
-        (/** @type {any} */ row) =>
-            html`<tr><td><div class="cell">${row.topic}/${row.partition}</div></td><td class="number">${row.from === null ? 'none' : count(row.from)}</td><td class="number">${count(row.to)}</td></tr>`,
-    );
-    return html`<${Action} title="Reset offsets" action="Reset" run=${run} close=${close} disabled=${preview.rows.length === 0}>
+    const to = needs ? { [kind]: isNumber ? Number(value) : value } : kind;
+    const [topic, partition] = place.split('/');
+    const where = partition === undefined ? { topics: [topic] } : { partitions: [{ topic, partition: Number(partition) }] };
+    return html`<${Guarded} title="Reset offsets" action="Reset" name=${name} method="POST" url=${`v1/groups/${path(name)}/reset`}
+        body=${place === '' ? { to } : { to, ...where }} disabled=${offsets.length === 0 || (needs && value === '')} isEager details=${newOffsets}
+        pinned=${(/** @type {import('./guard.js').Preview} */ preview) => ({ to: { previewed: preview.offsets } })} done=${changed} close=${close}>
         <${Field} label="Reset to" value=${kind} set=${setKind} options=${TARGETS} />
         ${needs && html`<${Field} label=${kind === 'timestamp' ? 'Time (RFC 3339)' : 'Number'} value=${value} set=${setValue} placeholder=${kind === 'timestamp' ? new Date().toISOString() : '0'} />`}
         <${Field} label="Partitions" value=${place} set=${setPlace} options=${{ '': 'All that the group has consumed', ...topics, ...places }} />
-        <${Failure} error=${preview.error} /><${HeldBack} partitions=${preview.held} />
-        ${
-            rows.length > 0 &&
-            html`<div class="table" tabindex="0" role="region" aria-label="What changes" style=${{ maxHeight: '260px' }}><table><thead><tr><th scope="col">Partition</th>
-            <th scope="col" class="number">Current offset</th><th scope="col" class="number">New offset</th></tr></thead><tbody>${rows}</tbody></table></div>`
-        }
-    </${Action}>`;
+    </${Guarded}>`;
 }
 
 /** How far the group is behind, and was in the last ten minutes.
@@ -120,10 +100,6 @@ export default function Group({ name }) {
     const [shown, show] = useState(/** @type {'reset' | 'delete' | null} */ (null));
     const close = () => show(null);
     const { data } = group;
-    const remove = async () => {
-        await call('DELETE', `v1/groups/${path(name)}`);
-        go('#/groups');
-    };
     const columns = [
         { name: 'Topic', of: (it) => html`<a href=${href(['topics', it.topic])}>${it.topic}</a>`, sort: (it) => it.topic },
         { name: 'Partition', number: true, of: (it) => it.partition, sort: (it) => it.partition },
@@ -168,7 +144,8 @@ export default function Group({ name }) {
         ${shown === 'reset' && html`<${Reset} name=${name} offsets=${data.offsets} close=${close} changed=${group.reload} />`}
         ${
             shown === 'delete' &&
-            html`<${Action} title="Delete this group?" action="Delete" danger name=${name} run=${remove} close=${close}>
-            <p>The group's committed offsets will be deleted. A new member will start at the position given by its offset reset policy.</p></${Action}>`
+            html`<${Guarded} title="Delete this group?" action="Delete" name=${name} method="DELETE" url=${`v1/groups/${path(name)}`}
+            isEager done=${() => go('#/groups')} close=${close}>
+            <p>The group's committed offsets will be deleted. A new member will start at the position given by its offset reset policy.</p></${Guarded}>`
         }`;
 }

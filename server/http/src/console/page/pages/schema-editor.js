@@ -4,9 +4,9 @@
 import { call, path } from '../api.js';
 import { html, useState } from '../html.js';
 import { parseVerbatim } from '../json.js';
-import { Action, Failure, Field } from '../parts.js';
+import { Action, Failure, Field, NameTaken } from '../parts.js';
 import { go, href } from '../route.js';
-import { topicOf, useSubjectPermissions } from '../subjects.js';
+import { hasSubject, topicOf, useSubjectPermissions } from '../subjects.js';
 import { visible } from '../value.js';
 
 /** @typedef {import('./schema-text.js').Schema} Schema
@@ -46,10 +46,11 @@ function Outcome({ verdict }) {
  *     Without a `subject`, the user names one. `start` is the version that the text starts from. */
 export function SchemaEditor({ subject: fixed, start, close, changed }) {
     const [subject, setSubject] = useState(fixed ?? '');
+    const [isNew, setNew] = useState(fixed === undefined);
     const [type, setType] = useState(start?.schemaType ?? 'AVRO');
     const [text, setText] = useState(() => editableText(start));
     const [references, setReferences] = useState(referenceLines(start?.references ?? []));
-    const [checked, setChecked] = useState(/** @type {{ input: string, verdict?: Verdict, error?: Error } | null} */ (null));
+    const [checked, setChecked] = useState(/** @type {{ input: string, verdict?: Verdict, isTaken?: boolean, error?: Error } | null} */ (null));
     const may = useSubjectPermissions(subject);
     const isCheckOnly = fixed !== undefined && may.isLoaded && !may.topic('write');
     const isComplete = subject !== '' && text.trim() !== '';
@@ -71,17 +72,22 @@ export function SchemaEditor({ subject: fixed, start, close, changed }) {
         return '';
     });
     const register = attempt(async () => {
+        // The registry's API has no request that only creates a subject.
+        if (isNew && (await hasSubject(subject))) {
+            setChecked({ input, isTaken: true });
+            return '';
+        }
         await call('POST', `subjects/${path(subject)}/versions`, { body: body() });
         // If the subject already had the schema, its version is not the latest.
         const found = await call('POST', `subjects/${path(subject)}`, { body: body() }).catch(() => null);
         changed();
         go(href(['schemas', subject], { version: found?.version }));
     });
-    const title = isCheckOnly ? 'Check a schema' : fixed === undefined ? 'New subject' : 'New version';
+    const title = isCheckOnly ? 'Check a schema' : isNew ? 'New subject' : 'New version';
     return html`<${Action} title=${title} action=${isCheckOnly ? 'Check' : 'Register'} run=${isCheckOnly ? check : register} close=${close}
         disabled=${!isComplete || !(isCheckOnly || may.topic('write'))}>
         <div class="row">
-            <${Field} label="Subject" value=${subject} set=${setSubject} disabled=${fixed !== undefined} placeholder="TOPIC-value" autocomplete="off" />
+            <${Field} label="Subject" value=${subject} set=${setSubject} disabled=${!isNew} placeholder="TOPIC-value" autocomplete="off" />
             <${Field} label="Type" value=${type} set=${setType} options=${TYPES} />
         </div>
         <${Field} label="Schema" rows="14" value=${text} set=${setText} spellcheck="false" />
@@ -94,6 +100,7 @@ export function SchemaEditor({ subject: fixed, start, close, changed }) {
         }
         ${!isCheckOnly && html`<div><button type="button" disabled=${!isComplete || !may.topic('describe')} onClick=${check}>Check compatibility</button></div>`}
         ${result?.verdict && html`<${Outcome} verdict=${result.verdict} />`}
+        ${isNew && result?.isTaken && html`<${NameTaken} what="subject" offer="Add a version to it instead" accept=${() => setNew(false)} />`}
         <${Failure} error=${result?.error ?? null} />
     </${Action}>`;
 }

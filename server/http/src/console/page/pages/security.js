@@ -1,11 +1,11 @@
 // @ts-check
 /** Users, what they may do, and how much. */
 
-import { call, mayWrite, path } from '../api.js';
+import { ApiError, call, mayWrite, path } from '../api.js';
 import { size } from '../format.js';
 import { html, useState } from '../html.js';
 import { useLive } from '../live.js';
-import { Action, Empty, Failure, Field, Pill } from '../parts.js';
+import { Action, Empty, Failure, Field, NameTaken, Pill } from '../parts.js';
 import { Table } from '../table.js';
 
 /** @typedef {{ principal: string, host: string, operation: string, resource: string, name: string, is_prefix: boolean, permission: string }} Rule */
@@ -20,20 +20,34 @@ const OPERATIONS = {
     'transactional-id': ['write', 'describe', 'all'],
 };
 
-function NewUser({ users, close, changed }) {
-    const [name, setName] = useState('');
+/** @param {{ existing?: string, users: { name: string, admin: boolean }[], close: () => void, changed: () => void }} props
+ *     Without `existing`, the dialog creates a user. */
+function User({ existing, users, close, changed }) {
+    const [isNew, setNew] = useState(existing === undefined);
+    const [name, setName] = useState(existing ?? '');
+    const [taken, setTaken] = useState(/** @type {string | null} */ (null));
     const [password, setPassword] = useState('');
     // Until the box is clicked, an existing user keeps its flag.
     const [admin, setAdmin] = useState(/** @type {boolean | undefined} */ (undefined));
-    const isAdmin = admin ?? users.some((/** @type {any} */ user) => user.name === name && user.admin);
+    const isAdmin = admin ?? (!isNew && users.some((user) => user.name === name && user.admin));
     const run = async () => {
-        await call('PUT', `v1/users/${path(name)}`, { body: { password, admin } });
-        changed();
+        try {
+            await call('PUT', `v1/users/${path(name)}`, { body: { password, admin, create_only: isNew } }).finally(changed);
+        } catch (error) {
+            if (!(isNew && error instanceof ApiError && error.status === 409)) throw error;
+            setTaken(name);
+            return '';
+        }
     };
-    return html`<${Action} title="User" action="Save" run=${run} close=${close} disabled=${name === '' || password === ''}>
-        <${Field} label="Name" value=${name} set=${setName} autofocus autocomplete="off" />
+    const changeInstead = () => {
+        setNew(false);
+        setAdmin(undefined);
+    };
+    return html`<${Action} title=${isNew ? 'New user' : 'Change user'} action=${isNew ? 'Create' : 'Save'} run=${run} close=${close} disabled=${name === '' || password === ''}>
+        <${Field} label="Name" value=${name} set=${setName} disabled=${!isNew} autofocus autocomplete="off" />
         <${Field} label="New password" type="password" value=${password} set=${setPassword} autocomplete="new-password" />
         <label class="check"><input type="checkbox" checked=${isAdmin} onChange=${() => setAdmin(!isAdmin)} />Administrator (all permissions)</label>
+        ${isNew && taken === name && html`<${NameTaken} what="user" offer="Change this user instead" accept=${changeInstead} />`}
     </${Action}>`;
 }
 
@@ -102,7 +116,10 @@ export default function Security({ may }) {
             sort: (user) => user.mechanisms.join(' '),
         },
         { name: 'Tokens', of: (user) => user.tokens.map((/** @type {any} */ token) => token.name).join(', ') || '–' },
-        ...last((user) => remove({ user: user.name }, `Remove user ${user.name}`)),
+        ...last(
+            (user) => html`<button class="plain" aria-label=${`Change user ${user.name}`} onClick=${() => show({ existing: user.name })}>Change</button>
+                ${' '}${remove({ user: user.name }, `Remove user ${user.name}`)}`,
+        ),
     ];
     const ruleColumns = [
         { name: 'Principal', of: (rule) => html`<bdi>${rule.principal}</bdi>`, sort: (rule) => rule.principal },
@@ -139,7 +156,7 @@ export default function Security({ may }) {
     return html`
         <div class="head"><h1>Security</h1></div>
         ${isOpen && html`<p class="notice">There are no users. Unless this node was started with <code>--secure</code>, any client that can reach it has full access.</p>`}
-        <section class="fields"><div class="head"><h2>Users</h2>${mayAlter && html`<div class="end"><button onClick=${() => show('user')}>New user or password …</button></div>`}</div>
+        <section class="fields"><div class="head"><h2>Users</h2>${mayAlter && html`<div class="end"><button onClick=${() => show('user')}>New user …</button></div>`}</div>
             <${Failure} error=${users.error} />
             ${!isOpen && html`<${Table} label="Users" columns=${userColumns} rows=${users.data.users} keyOf=${(user) => user.name} />`}</section>
         <section class="fields"><div class="head"><h2>ACLs</h2>${mayAlter && html`<div class="end"><button onClick=${() => show('rule')}>New ACL …</button></div>`}</div>
@@ -154,7 +171,7 @@ export default function Security({ may }) {
                     ? html`<${Table} label="Quotas" columns=${quotaColumns} rows=${quotas.data.quotas} keyOf=${JSON.stringify} />`
                     : html`<${Empty} live=${quotas}>There are no quotas, so clients are not throttled.</${Empty}>`
             }</section>
-        ${shown === 'user' && html`<${NewUser} users=${users.data.users} close=${close} changed=${users.reload} />`}
+        ${(shown === 'user' || shown?.existing) && html`<${User} existing=${shown.existing} users=${users.data.users} close=${close} changed=${users.reload} />`}
         ${shown === 'rule' && html`<${NewRule} close=${close} changed=${rules.reload} />`}
         ${
             shown?.user &&

@@ -1,62 +1,42 @@
 // @ts-check
 /** Settings of a topic, or of all brokers, each with what it does. */
 
-import { call, mayWrite, path } from '../api.js';
+import { mayWrite, path } from '../api.js';
 import { size, span } from '../format.js';
 import { html, useState } from '../html.js';
-import { Action, Field } from '../parts.js';
-import { useQueues } from '../queues.js';
+import { Field } from '../parts.js';
 import { Table } from '../table.js';
-import { jobsAtRisk, RiskWarning } from './jobs-at-risk.js';
-import { OrderWarning } from './topic-queues.js';
+import { Guarded } from './guard.js';
 
 /** @typedef {{ name: string, value: string, default: string, is_default: boolean, documentation: string }} Setting */
 
 /** @param {{ url: string, topic?: string, setting: Setting, close: () => void, changed: () => void }} props */
 function Change({ url, topic, setting, close, changed }) {
     const [value, setValue] = useState(setting.value);
-    const [warned, setWarned] = useState(/** @type {{ value: string, risk: import('./jobs-at-risk.js').Risk } | null} */ (null));
-    // A confirmation holds only for the value that was counted.
-    const risk = warned?.value === value ? warned.risk : null;
-    const run = async () => {
-        const body = { [setting.name]: value === setting.default ? null : value };
-        const found = topic === undefined || risk ? null : await jobsAtRisk(topic, body);
-        if (found) {
-            setWarned({ value, risk: found });
-            return '';
-        }
-        await call('PATCH', url, { body });
-        changed();
-    };
-    const action = `${value === setting.default ? 'Reset' : 'Set'}${risk ? ' anyway' : ''}`;
-    return html`<${Action} title=${setting.name} action=${action} danger=${risk !== null} name=${risk ? topic : undefined} run=${run} close=${close}>
-        <p>${setting.documentation}</p>
-        <${Field} label=${`Value (default: ${setting.default === '' ? 'none' : setting.default})`} value=${value} set=${setValue} autofocus autocomplete="off" />
-        ${risk && html`<${RiskWarning} risk=${risk} />`}
-    </${Action}>`;
+    const isDefault = value === setting.default;
+    const body = { [setting.name]: isDefault ? null : value };
+    const dialog = { title: setting.name, action: isDefault ? 'Reset' : 'Set', close };
+    const fields = html`<p>${setting.documentation}</p>
+        <${Field} label=${`Value (default: ${setting.default === '' ? 'none' : setting.default})`} value=${value} set=${setValue} autofocus autocomplete="off" />`;
+    return html`<${Guarded} ...${dialog} name=${topic ?? setting.name} method="PATCH" url=${url} body=${body} done=${changed}>${fields}</${Guarded}>`;
 }
 
 function Size({ topic, close, changed }) {
-    const [partitions, setPartitions] = useState(String(topic.partitions.length));
-    const [replicas, setReplicas] = useState(String(topic.replication_factor));
-    const queues = useQueues();
-    const isGrowing = Number(partitions) > topic.partitions.length;
-    const run = async () => {
-        /** @type {Record<string, number>} */
-        const body = {};
-        if (Number(partitions) !== topic.partitions.length) body.partitions = Number(partitions);
-        if (Number(replicas) !== topic.replication_factor) body.replication_factor = Number(replicas);
-        if (Object.keys(body).length > 0) await call('PATCH', `v1/topics/${path(topic.name)}`, { body });
-        changed();
-    };
-    return html`<${Action} title="Partitions and replicas" action="Change" run=${run} close=${close} disabled=${isGrowing && queues.isLoading}>
+    // A field that the user leaves alone is not sent, even if the topic changes meanwhile.
+    const [partitions, setPartitions] = useState(/** @type {string | null} */ (null));
+    const [replicas, setReplicas] = useState(/** @type {string | null} */ (null));
+    /** @type {Record<string, number>} */
+    const body = {};
+    if (partitions !== null && Number(partitions) !== topic.partitions.length) body.partitions = Number(partitions);
+    if (replicas !== null && Number(replicas) !== topic.replication_factor) body.replication_factor = Number(replicas);
+    return html`<${Guarded} title="Partitions and replicas" action="Change" name=${topic.name} method="PATCH" url=${`v1/topics/${path(topic.name)}`}
+        body=${body} disabled=${Object.keys(body).length === 0} done=${changed} close=${close}>
         <div class="row">
-            <${Field} label="Partitions (can only increase)" type="number" min=${topic.partitions.length} max="4000" value=${partitions} set=${setPartitions} />
-            <${Field} label="Replication factor" value=${replicas} set=${setReplicas} options=${{ 1: '1', 3: '3', 5: '5' }} />
+            <${Field} label="Partitions (can only increase)" type="number" min=${topic.partitions.length} max="4000" value=${partitions ?? topic.partitions.length} set=${setPartitions} />
+            <${Field} label="Replication factor" value=${replicas ?? topic.replication_factor} set=${setReplicas} options=${{ 1: '1', 3: '3', 5: '5' }} />
         </div>
-        <p class="faint">Adding partitions changes which partition a key maps to, so per-key order is not preserved across the change. The Moves page shows the progress of new replicas.</p>
-        ${isGrowing && html`<${OrderWarning} topic=${topic.name} live=${queues} />`}
-    </${Action}>`;
+        <p class="faint">The Moves page shows the progress of new replicas.</p>
+    </${Guarded}>`;
 }
 
 /** What a number of a setting means: a day is easier to read than its milliseconds.

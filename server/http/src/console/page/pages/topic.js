@@ -1,21 +1,22 @@
 // @ts-check
 /** One topic: its records, its partitions, who reads it, and its settings. */
 
-import { call, mayWrite, path } from '../api.js';
+import { mayWrite, path } from '../api.js';
 import { count, plural, size, span } from '../format.js';
 import { lacksQuorum, TopicHealthLabel } from '../health.js';
 import { html, useState } from '../html.js';
 import { useLive } from '../live.js';
-import { Action, Empty, Failure, Pill, Tabs } from '../parts.js';
+import { Empty, Failure, Pill, Tabs } from '../parts.js';
 import { Denied, usePermissions } from '../permissions.js';
 import { readersOf, useQueues } from '../queues.js';
 import { go, href } from '../route.js';
 import { useHasSubject } from '../subjects.js';
 import { Table } from '../table.js';
+import { Guarded } from './guard.js';
 import { Produce } from './produce.js';
 import Records from './records.js';
 import Settings from './settings.js';
-import { DeletionEffects, QueuesUnknown, QueueTable } from './topic-queues.js';
+import { QueuesUnknown, QueueTable } from './topic-queues.js';
 import { TierLabel, Tiering, useTiering } from './topic-tiering.js';
 
 const TABS = { records: 'Records', partitions: 'Partitions', consumers: 'Consumers', settings: 'Settings' };
@@ -103,22 +104,6 @@ function Consumers({ name, cluster, mayListGroups }) {
         <h2>Queues</h2><${QueuesUnknown} error=${error} />${readers.length > 0 ? html`<${QueueTable} readers=${readers} />` : none}`;
 }
 
-/** @param {{ name: string, records: string, isRestricted: boolean, close: () => void }} props
- *     `isRestricted` is whether ACLs can hide queues from the user. */
-function Delete({ name, records, isRestricted, close }) {
-    const queues = useQueues();
-    const run = async () => {
-        await call('DELETE', `v1/topics/${path(name)}`);
-        go('#/topics');
-    };
-    return html`<${Action} title="Delete this topic and all its records?" action="Delete" danger name=${name} run=${run} close=${close}
-        disabled=${queues.isLoading}>
-        <p>${records} will be deleted. This cannot be undone.</p>
-        <${DeletionEffects} topic=${name} live=${queues} />
-        ${isRestricted && html`<p class="faint">Only the queues that you may describe were checked.</p>`}
-    </${Action}>`;
-}
-
 /** Links to a subject if it exists.
  * @param {{ subject: string, label: string }} props */
 function SchemaLink({ subject, label }) {
@@ -183,6 +168,7 @@ export default function Topic({ name, route, cluster }) {
         ${shown === 'produce' && html`<${Produce} topic=${name} partitions=${topic.data.partitions.length} close=${close} />`}
         ${
             shown === 'delete' &&
-            html`<${Delete} name=${name} records=${isCounted ? plural(records, 'record') : 'All records'} isRestricted=${may.user !== null} close=${close} />`
+            html`<${Guarded} title="Delete this topic and all its records?" action="Delete" name=${name} method="DELETE" url=${`v1/topics/${path(name)}`}
+            isEager done=${() => go('#/topics')} close=${close}><p>This cannot be undone.</p></${Guarded}>`
         }`;
 }

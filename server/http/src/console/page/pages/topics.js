@@ -41,7 +41,8 @@ function growth(now, before, seconds) {
 function NewTopic({ cluster, close, made }) {
     const [name, setName] = useState('');
     const [partitions, setPartitions] = useState('6');
-    const [replicas, setReplicas] = useState(String(cluster?.brokers.length >= 3 ? 3 : 1));
+    const [replicas, setReplicas] = useState('default');
+    const defaultReplicas = cluster?.brokers.length >= 3 ? 'Default (3)' : 'Default (1, later 3)';
     const [retention, setRetention] = useState('');
     const [compacts, setCompacts] = useState(false);
     const run = async () => {
@@ -51,8 +52,10 @@ function NewTopic({ cluster, close, made }) {
         const config = {};
         if (compacts) config['cleanup.policy'] = 'compact';
         if (retention !== '') config['retention.ms'] = String(Number(retention) * 3_600_000);
+        // Only a factor that the request omits grows with the cluster.
+        const factor = replicas === 'default' ? undefined : Number(replicas);
         await call('PUT', `v1/topics/${path(name)}`, {
-            body: { partitions: Number(partitions), replication_factor: Number(replicas), config },
+            body: { partitions: Number(partitions), replication_factor: factor, config },
         });
         made();
         go(href(['topics', name]));
@@ -61,7 +64,7 @@ function NewTopic({ cluster, close, made }) {
         <${Field} label="Name" value=${name} set=${setName} autofocus autocomplete="off" />
         <div class="row">
             <${Field} label="Partitions" type="number" min="1" max="4000" value=${partitions} set=${setPartitions} />
-            <${Field} label="Replication factor" value=${replicas} set=${setReplicas} options=${{ 1: '1', 3: '3', 5: '5' }} />
+            <${Field} label="Replication factor" value=${replicas} set=${setReplicas} options=${{ 1: '1', 3: '3', 5: '5', default: defaultReplicas }} />
             <${Field} label="Retention (hours)" type="number" min="1" placeholder="default" value=${retention} set=${setRetention} />
         </div>
         <label class="check"><input type="checkbox" checked=${compacts} onChange=${() => setCompacts(!compacts)} />Keep the last record of each key (compaction)</label>

@@ -118,24 +118,25 @@ function Detail({ id }) {
     const url = `v1/transactions/${path(id)}`;
     const live = useLive(url, REFRESH_MS);
     const may = usePermissions({ transactional_id: id });
-    const [isConfirming, setConfirming] = useState(false);
+    // The start time tells the transaction that the user chose from the producer's later ones.
+    const [startedAt, choose] = useState(/** @type {number | null} */ (null));
     /** @type {Transaction | null} */
     const transaction = live.data;
     const abort = async () => {
-        await call('POST', `${url}/abort`);
+        await call('POST', `${url}/abort?started_at_ms=${startedAt}`);
         live.reload();
     };
     const mayAbort = mayWrite && may.transactionalId('write') && transaction?.state === 'open';
     return html`
         <div class="head"><a href="#/transactions">Transactions</a><span aria-hidden="true">/</span><h1><bdi>${id}</bdi></h1>
             ${transaction && html`<${State} of=${transaction} />`}
-            ${mayAbort && html`<div class="end"><button class="danger" onClick=${() => setConfirming(true)}>Abort …</button></div>`}</div>
+            ${mayAbort && html`<div class="end"><button class="danger" onClick=${() => choose(transaction.started_at_ms)}>Abort …</button></div>`}</div>
         ${transaction ? html`<${Failure} error=${live.error} /><${Facts} of=${transaction} />` : html`<${Empty} live=${live} />`}
         ${
-            isConfirming &&
+            startedAt !== null &&
             html`<${Action} title="Abort the open transaction?" action="Abort transaction" danger run=${abort}
-                close=${() => setConfirming(false)}>
-            <p>The records and group offsets of the open transaction of <bdi class="mono">${id}</bdi> will be discarded, and its
+                close=${() => choose(null)}>
+            <p>The records and group offsets of the transaction that <bdi class="mono">${id}</bdi> began at ${time(startedAt)} will be discarded, and its
                 producer will be unable to commit it. This cannot be undone.</p></${Action}>`
         }`;
 }

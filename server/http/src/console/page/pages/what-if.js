@@ -4,13 +4,15 @@
 import { count, size } from '../format.js';
 import { html, useState } from '../html.js';
 import { useLive } from '../live.js';
-import { Empty, Failure, Pill } from '../parts.js';
+import { Empty, Pill } from '../parts.js';
 import { Table } from '../table.js';
 
 /** The maximum number of partitions that a cell names. */
 const NAMED_MAX = 5;
 /** Each request plans a repair for every broker and rack. */
 const REFRESH_MS = 30_000;
+/** The wait for the second prediction. The first one after a broker's failure can precede the elections. */
+const SETTLE_MS = 3000;
 
 /** @typedef {{ brokers: number[], rack: string | null, metadata_stops: boolean, stopped: string[], stopped_count: number,
  *     without_copy: string[], without_copy_count: number, under_replicated: number, repair: string, repair_bytes: number,
@@ -48,11 +50,20 @@ const COLUMNS = [
     { name: 'Repair', kind: 'wide', of: repair },
 ];
 
-/** @param {{ brokers: { id: number }[] }} props */
+/** A prediction that cannot be renewed is not shown, because it may call a failure safe that no longer is.
+ * @param {{ query: string }} props */
+function Scenarios({ query }) {
+    const report = useLive(`v1/cluster/what-if?${query}`, REFRESH_MS, SETTLE_MS);
+    if (!report.data || report.error) return html`<${Empty} live=${report} />`;
+    return html`<${Table} label="Failures" columns=${COLUMNS} rows=${report.data.scenarios} keyOf=${subject} />`;
+}
+
+/** @param {{ brokers: { id: number, alive: boolean, state: string }[] }} props */
 export function WhatIf({ brokers }) {
     const [selected, select] = useState(/** @type {number[]} */ ([]));
     const failing = brokers.filter(({ id }) => selected.includes(id)).map(({ id }) => `broker=${id}`);
-    const report = useLive(`v1/cluster/what-if?${failing.join('&')}`, REFRESH_MS);
+    // As the key of the predictions, this discards them when a broker fails, returns or changes its state.
+    const situation = JSON.stringify(brokers.map(({ id, alive, state }) => [id, alive, state]));
     const toggle = (/** @type {number} */ id) => select(selected.includes(id) ? selected.filter((it) => it !== id) : [...selected, id]);
     return html`<section class="fields"><h2>What if a broker or rack fails?</h2>
         <p class="faint">The numbers count partitions and group coordinators. Brokers that are down now stay down in every row.</p>
@@ -61,10 +72,6 @@ export function WhatIf({ brokers }) {
             html`<div class="bar" style=${{ columnGap: '24px' }} role="group" aria-label="Brokers that fail together"><span>Fail together:</span>
             ${brokers.map(({ id }) => html`<label class="check" key=${id}><input type="checkbox" checked=${selected.includes(id)} onChange=${() => toggle(id)} />Broker ${id}</label>`)}</div>`
         }
-        ${
-            report.data
-                ? html`<${Failure} error=${report.error} /><${Table} label="Failures" columns=${COLUMNS} rows=${report.data.scenarios} keyOf=${subject} />`
-                : html`<${Empty} live=${report} />`
-        }
+        <${Scenarios} key=${situation} query=${failing.join('&')} />
     </section>`;
 }
