@@ -290,10 +290,10 @@ def neglect_queue():
     held = receive()
     ask(HTTP[1], "/v1/queues/work/reject", receive())
     eventually("a record is dead", lambda: has_counts(dead=1))
-    ask(HTTP[1], "/v1/topics/failed", method="DELETE")
+    ask(HTTP[1], "/v1/topics/failed?accept_loss=true", method="DELETE")
     eventually("all nodes know", lambda: all("failed" not in json.dumps(ask(at, "/v1/topics")) for at in HTTP.values()))
     ask(HTTP[1], "/v1/queues/work/reject", receive())
-    ask(HTTP[1], "/v1/topics/jobs/partitions/0/trim", {"offset": 1})
+    ask(HTTP[1], "/v1/topics/jobs/partitions/0/trim?accept_loss=true", {"offset": 1})
     # The worker may still finish the trimmed record, so it expires only when its lock ends.
     eventually("the trimmed record stays locked", lambda: has_counts(locked=1, expired_total=0))
     ask(HTTP[1], "/v1/queues/work/release", held)
@@ -308,7 +308,7 @@ FAULTS = [
     (
         ["OttlaQueueBehind", "OttlaQueueRecordsDying", "OttlaQueueRecordsExpired", "OttlaQueueDeadLettersFailing"],
         neglect_queue,
-        lambda: ask(HTTP[1], "/v1/queues/work/reset", {"to": "latest"}),
+        lambda: ask(HTTP[1], "/v1/queues/work/reset?accept_loss=true", {"to": "latest"}),
     ),
     (["OttlaFewFilesLeft", "OttlaLimitNear"], limit_files(5), limit_files(5000)),
     (["OttlaShortOfProcessor"], stutter, end_stutter),

@@ -203,7 +203,7 @@ def check_missed_records(node: str, name: str, consumer: list[str]) -> None:
     api(node, "POST", f"/v1/topics/{topic}/records", {"records": [{"value": value} for value in "abcd"]})
     consume = [*consumer, f"http://{node}", topic, topic, "1"]
     assert output(consume) == ["a"]
-    api(node, "POST", f"/v1/topics/{topic}/partitions/0/trim", {"offset": 3})
+    api(node, "POST", f"/v1/topics/{topic}/partitions/0/trim?accept_loss=true", {"offset": 3})
     result = run(consume)
     assert (result.returncode, result.stdout, result.stderr.count("offsets 1 to 2")) == (0, "d\n", 1), result
 

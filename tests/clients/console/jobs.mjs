@@ -116,28 +116,20 @@ async function warnings(page, base, inspect) {
     };
     await page.goto(`${base}/#/topics/mails/settings`);
     await button(page, 'Delete').click();
-    await page.getByText('That includes 54 scheduled jobs.').waitFor();
+    await page.getByText('queue mailer would lose 54 scheduled jobs of topic mails').waitFor();
     await button(page, 'Cancel').click();
 
     await button(page, 'Change retention.ms').click();
     await set(100 * HOUR_MS);
     await page.getByRole('dialog').waitFor({ state: 'detached' });
     await button(page, 'Change retention.ms').click();
-    for (const [answer, warning] of [
-        [{ json: { jobs: 7, is_complete: false } }, 'at least 7 scheduled jobs'],
-        [{ status: 403, json: { message: 'not allowed' } }, 'could not be counted: not allowed'],
-    ]) {
-        await page.route('**/at-risk', (route) => route.fulfill(answer), { times: 1 });
-        await set(2 * HOUR_MS + (answer.status ?? 0));
-        await page.getByText(warning).waitFor();
-    }
     await set(HOUR_MS);
-    await page.getByText('This change would remove 54 scheduled jobs').waitFor();
+    await page.getByText('queue mailer would lose 54 scheduled jobs of topic mails').waitFor();
     await inspect(page, 'jobs at risk');
-    assert(await button(page, 'Set anyway').isDisabled());
+    assert(await button(page, 'Set').isDisabled());
     assert.equal(await retention(), String(100 * HOUR_MS));
     await page.getByLabel('to confirm').fill('mails');
-    await button(page, 'Set anyway').click();
+    await button(page, 'Set').click();
     await page.getByRole('dialog').waitFor({ state: 'detached' });
     assert.equal(await retention(), String(HOUR_MS));
 }
@@ -190,6 +182,6 @@ export async function scheduledJobs(browser, ottla, inspect) {
         await stop();
     }
     // The browser logs the refusals that the test has made up.
-    browser.errors.push(...browser.errors.splice(errorsBefore).filter((error) => !/status of (403|409)/.test(error)));
+    browser.errors.push(...browser.errors.splice(errorsBefore).filter((error) => !error.includes('status of 409')));
     console.log('console: scheduled jobs (listed, cancelled, run, plotted, and named before they are lost)');
 }

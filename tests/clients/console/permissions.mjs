@@ -110,17 +110,33 @@ export async function restrictedUser(browser, base, adminPassword) {
     await button('Register').click();
     await button('Delete subject …').waitFor();
 
-    // A new password leaves an administrator's flag as it is.
+    // A new user replaces no other, and a new password leaves an administrator's flag as it is.
     await asAdmin('PUT', 'users/reader', { admin: true });
     await asAdmin('PUT', 'users/deputy', { password: PASSWORD, admin: true });
+    const logsIn = async (name, secret) => {
+        const authorization = `Basic ${btoa(`${name}:${secret}`)}`;
+        return (await page.request.get(`${base}/v1/brokers`, { headers: { authorization } })).ok();
+    };
+    const createUser = async (name) => {
+        await button('New user …').click();
+        await page.getByLabel('Name', { exact: true }).fill(name);
+        await page.getByLabel('New password').fill(`another ${PASSWORD}`);
+        await button('Create').click();
+    };
     await page.goto(`${base}/#/security`);
     await page.reload();
-    await button('New user or password …').click();
-    await page.getByLabel('Name', { exact: true }).fill('deputy');
-    await page.getByLabel('New password').fill(`another ${PASSWORD}`);
+    await createUser('newcomer');
+    await button('Change user newcomer').click();
+    assert.equal(await page.getByLabel('Name', { exact: true }).inputValue(), 'newcomer');
+    await button('Cancel').click();
+    await createUser('deputy');
+    await page.getByRole('alert').filter({ hasText: 'A user with this name exists' }).waitFor();
+    assert(await logsIn('deputy', PASSWORD));
+    await button('Change this user instead').click();
     assert(await page.getByLabel(/^Administrator/).isChecked());
     await button('Save').click();
     await page.getByRole('dialog').waitFor({ state: 'hidden' });
+    assert(await logsIn('deputy', `another ${PASSWORD}`));
     assert((await asAdmin('GET', 'users')).users.find((user) => user.name === 'deputy').admin);
     await page.context().close();
     console.log('console: restricted user (is offered only what the ACLs allow)');

@@ -56,32 +56,33 @@ async function shownWhereGroupsAre(page, base, inspect) {
     assert.deepEqual(await page.getByRole('region', { name: 'Queues' }).getByRole('link').allInnerTexts(), ['sorter']);
     await inspect(page, 'consumers with queues');
 
-    for (const [topic, effect] of [
-        ['letters', 'Queue sorter has 2 unfinished records in this topic.'],
-        ['reminders', 'Queue later has 1 unfinished record in this topic.'],
-        ['returns', 'Queue sorter writes its dead letters to this topic.'],
-    ]) {
+    for (const [topic, losses] of Object.entries({
+        letters: ['topic letters would lose 2 records', 'queue sorter would lose 2 unfinished jobs of topic letters'],
+        reminders: ['topic reminders would lose 1 record', 'queue later would lose 1 unfinished job of topic reminders'],
+        returns: ['queue sorter would lose its dead-letter topic returns'],
+    })) {
         await page.goto(`${base}/#/topics/${topic}/settings`);
         await page.getByRole('heading', { name: topic }).waitFor();
         await button(page, 'Delete').click();
-        const effects = page.getByRole('list', { name: 'Affected queues' }).getByRole('listitem');
-        await effects.getByText(effect).waitFor();
-        assert.equal(await effects.count(), 1);
+        const shown = page.getByRole('list', { name: 'Losses' }).getByRole('listitem');
+        await shown.first().waitFor();
+        assert.deepEqual(await shown.allInnerTexts(), losses);
         await inspect(page, `deletion of ${topic}`);
         await button(page, 'Cancel').click();
     }
 
-    for (const [topic, warnings] of Object.entries({ reminders: 0, letters: 1 })) {
+    const addPartition = async (/** @type {string} */ topic) => {
         await page.goto(`${base}/#/topics/${topic}/settings`);
         await page.getByRole('heading', { name: topic }).waitFor();
         await button(page, 'Partitions and replicas …').click();
         await page.getByLabel('Partitions (can only increase)').fill('2');
-        // The button is enabled once the queues are known.
-        await button(page, 'Change').click({ trial: true });
-        assert.equal(await page.getByRole('alert').filter({ hasText: 'orders by key' }).count(), warnings);
-        await inspect(page, `more partitions for ${topic}`);
-        await button(page, 'Cancel').click();
-    }
+        await button(page, 'Change').click();
+    };
+    await addPartition('reminders');
+    await page.getByText('2 partitions', { exact: true }).waitFor();
+    await addPartition('letters');
+    await page.getByRole('alert').filter({ hasText: 'queue sorter is ordered by key' }).waitFor();
+    await button(page, 'Cancel').click();
 }
 
 /** The page must be in the time zone UTC+9.
@@ -169,9 +170,9 @@ export async function queues(browser, ottla, accessible) {
         await page.getByRole('row', { name: 'jobs-0 6 3 1 0 0' }).waitFor();
         assert(await button(page, 'Redrive …').isDisabled());
 
-        await api(`${base}/v1/topics/failed`, 'DELETE');
+        await api(`${base}/v1/topics/failed?accept_loss=true`, 'DELETE');
         await api(`${queue}/reject`, 'POST', { receipts: locked });
-        await api(`${base}/v1/topics/jobs/partitions/0/trim`, 'POST', { offset: 1 });
+        await api(`${base}/v1/topics/jobs/partitions/0/trim?accept_loss=true`, 'POST', { offset: 1 });
         await page.getByText('3 dead letters cannot be written').waitFor();
         await page.getByText('removed 1 unprocessed record.').waitFor();
         await accessible(page, 'queue');

@@ -88,7 +88,7 @@ async function consumers(page, base, inspect) {
     assert.deepEqual(await states(2), ['waiting']);
 
     await api(`${base}/v1/queues/newer`, 'PUT', { topics: ['jobs'] });
-    await api(`${base}/v1/queues/newer/reset`, 'POST', { to: 'latest' });
+    await api(`${base}/v1/queues/newer/reset?accept_loss=true`, 'POST', { to: 'latest' });
     await commit(['billing'], 1);
     await commit(['shipping'], 0);
     await api(`${base}/v1/groups/fresh/members`, 'POST', { topics: ['jobs'], session_timeout_ms: 300_000 });
@@ -107,9 +107,9 @@ async function consumers(page, base, inspect) {
     await row('many-299').waitFor();
     await page.goto('about:blank');
 
-    await api(`${topic}/partitions/0/trim`, 'POST', { offset: 5 });
+    await api(`${topic}/partitions/0/trim?accept_loss=true`, 'POST', { offset: 5 });
     assert.deepEqual(await states(4), ['no_record'], 'an expired record is not finished');
-    await api(topic, 'DELETE');
+    await api(`${topic}?accept_loss=true`, 'DELETE');
     await api(topic, 'PUT', { partitions: 1 });
     await assert.rejects(at(0, `&topic_id=${id}`), /404.*recreated/);
     const recreated = await at(0);

@@ -62,6 +62,23 @@ async function registering(page, base, inspect) {
 }
 
 /** @param {Page} page @param {string} base @param {Inspect} inspect */
+async function existingName(page, base, inspect) {
+    const versions = `${base}/subjects/notes/versions`;
+    await page.goto(`${base}/#/schemas`);
+    await button(page, 'New subject').click();
+    await field(page, 'Subject').fill('notes');
+    await field(page, 'Schema').fill('"long"');
+    await api(versions, 'POST', { schema: '"int"' });
+    await button(page, 'Register').click();
+    await page.getByRole('alert').filter({ hasText: 'A subject with this name exists' }).waitFor();
+    await inspect(page, 'existing subject');
+    assert.deepEqual(await api(versions), [1]);
+    await button(page, 'Add a version to it instead').click();
+    await page.getByRole('dialog', { name: 'New version' }).getByRole('button', { name: 'Register' }).click();
+    await page.getByRole('heading', { name: 'Version 2' }).waitFor();
+}
+
+/** @param {Page} page @param {string} base @param {Inspect} inspect */
 async function producing(page, base, inspect) {
     const stored = async (offset) => (await api(`${base}/v1/topics/orders/records`)).records[offset];
     const produce = () => page.getByRole('dialog').getByRole('button', { name: 'Produce' }).click();
@@ -141,6 +158,7 @@ export async function schemaChanges(browser, ottla, inspect) {
         await registering(page, base, inspect);
         await producing(page, base, inspect);
         await deleting(page, base, inspect);
+        await existingName(page, base, inspect);
     } finally {
         await page.context().close();
         await stop();

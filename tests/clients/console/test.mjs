@@ -12,6 +12,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { api, browse, cluster, PATIENCE } from './browser.mjs';
 import { failover, securedFailover } from './failover.mjs';
+import { guardedChanges } from './guard.mjs';
 import { failedBroker, fullDisk, lostQuorum, memberIdentities, steadyRates, unreplicatedPartitions } from './health.mjs';
 import { scheduledJobs } from './jobs.mjs';
 import { layout } from './layout.mjs';
@@ -26,7 +27,7 @@ import { HOSTILE, seed, traffic } from './seed.mjs';
 import { subjects } from './subjects.mjs';
 import { timeline } from './timeline.mjs';
 import { transactions } from './transactions.mjs';
-import { whatIf } from './what-if.mjs';
+import { renewedVerdicts, whatIf } from './what-if.mjs';
 
 const { values, positionals } = parseArgs({
     allowPositionals: true,
@@ -97,7 +98,7 @@ try {
     await recordTools(browser, base);
     await memberIdentities(page, base);
     await steadyRates(page);
-    await aBrokerDies(page, base, others[0]);
+    await renewedVerdicts(browser, base, first.id, () => aBrokerDies(page, base, others[0]));
     await failedBroker(browser, base, others[0].id);
     await allPages(base, 'dark');
     await lostQuorum(page, base, others[1].pid);
@@ -110,6 +111,7 @@ try {
     await schemaChanges(browser, positionals[0], accessible);
     await queues(browser, positionals[0], accessible);
     await scheduledJobs(browser, positionals[0], accessible);
+    await guardedChanges(browser, positionals[0], accessible);
     await transactions(browser, positionals[0], accessible);
     await layout(browser, positionals[0], accessible);
 } finally {
@@ -200,9 +202,13 @@ async function aTopicsLife(page, base) {
     await page.getByRole('button', { name: 'Change retention.ms' }).click();
     await page.getByRole('dialog').getByRole('textbox').fill('60000');
     await page.getByRole('button', { name: 'Set', exact: true }).click();
+    await page.getByText('topic made-here would lose up to 1 record').waitFor();
+    await page.getByLabel('to confirm').fill('made-here');
+    await page.getByRole('button', { name: 'Set', exact: true }).click();
     await page.getByRole('row', { name: /retention.ms 60000/ }).waitFor();
 
     await page.getByRole('button', { name: 'Delete', exact: true }).click();
+    await page.getByText('topic made-here would lose 1 record').waitFor();
     const confirm = page.getByRole('dialog').getByRole('button', { name: 'Delete' });
     check(await confirm.isDisabled(), 'a topic can be deleted without its name');
     await page.getByRole('dialog').getByRole('textbox').fill('made-here');
@@ -268,6 +274,7 @@ async function offsets(page, base) {
     await page.getByRole('button', { name: 'Reset' }).click();
     await page.getByRole('region', { name: 'What changes' }).waitFor();
     await page.getByRole('dialog').locator('select').first().selectOption('latest');
+    await page.getByLabel('to confirm').fill('billing');
     await page.getByRole('dialog').getByRole('button', { name: 'Reset' }).click();
     await page.getByRole('dialog').waitFor({ state: 'detached' });
     const { lag } = await api(`${base}/v1/groups/billing/lag`);

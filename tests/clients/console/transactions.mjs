@@ -35,7 +35,7 @@ async function recordsWithGaps(page, base, producer) {
         await transaction[end]();
         if (end === 'commit') visible.push(...Array.from({ length: count }, (_, index) => first + index));
     }
-    await begin(producer, 4);
+    const [open] = await begin(producer, 4);
     const { offsets } = await api(`${base}/v1/topics/orders/records`, 'POST', { records: [{ value: 'behind' }] });
 
     await page.goto(`${base}/#/topics/orders/records`);
@@ -49,7 +49,7 @@ async function recordsWithGaps(page, base, producer) {
             await expectOffsets(page, [offset]);
         }
     }
-    return [...visible, offsets[0].offset];
+    return { open, afterAbort: [...visible, offsets[0].offset] };
 }
 
 /** Checks that each view which the open transaction limits names it. The last one stays open. */
@@ -69,7 +69,8 @@ async function limitedViews(page, base) {
     }
 }
 
-async function listAndAbort(page, base, accessible) {
+/** `replace` ends the open transaction and begins another one. */
+async function listAndAbort(page, base, accessible, replace) {
     const ids = page.getByRole('region', { name: 'Transactional ids' }).getByRole('link');
     await page.getByRole('link', { name: 'active transaction' }).click();
     await page.getByRole('link', { name: ID }).waitFor();
@@ -88,6 +89,14 @@ async function listAndAbort(page, base, accessible) {
     await accessible(page, 'transaction');
     await button(page, 'Abort …').click();
     await button(page, 'Cancel').click();
+    await button(page, 'Abort …').click();
+    await replace();
+    // The page has the newer transaction by now, but the dialog is still about the older one.
+    const { started_at_ms: startedAt } = await api(`${base}/v1/transactions/${encodeURIComponent(ID)}`);
+    await page.waitForResponse(async (response) => (await response.text()).includes(`"started_at_ms":${startedAt}`));
+    await button(page, 'Abort transaction').click();
+    await page.getByRole('dialog').getByRole('alert').waitFor();
+    await button(page, 'Cancel').click();
     assert.equal((await api(`${base}/v1/transactions/${encodeURIComponent(ID)}`)).state, 'open');
     await button(page, 'Abort …').click();
     await button(page, 'Abort transaction').click();
@@ -99,6 +108,7 @@ async function listAndAbort(page, base, accessible) {
 export async function transactions(browser, ottla, accessible) {
     const { base, stop } = await startNode(ottla);
     const page = await browser.open();
+    const errorsBefore = browser.errors.length;
     const producers = [];
     try {
         await api(`${base}/v1/topics/orders`, 'PUT', { partitions: 1 });
@@ -111,9 +121,12 @@ export async function transactions(browser, ottla, accessible) {
             // This registers the id. Without records, the broker has no open transaction.
             if (transactionalId !== ID) await producer.transaction();
         }
-        const afterAbort = await recordsWithGaps(page, base, producers.at(-1));
+        const { open, afterAbort } = await recordsWithGaps(page, base, producers.at(-1));
         await limitedViews(page, base);
-        await listAndAbort(page, base, accessible);
+        await listAndAbort(page, base, accessible, async () => {
+            await open.abort();
+            await begin(producers.at(-1), 1);
+        });
         await page.goto(`${base}/#/topics/orders/records?from=earliest`);
         await expectOffsets(page, afterAbort);
     } finally {
@@ -121,5 +134,7 @@ export async function transactions(browser, ottla, accessible) {
         await Promise.all(producers.map((producer) => producer.disconnect()));
         await stop();
     }
+    // The browser logs the refused abort.
+    browser.errors.push(...browser.errors.splice(errorsBefore).filter((error) => !error.includes('status of 409')));
     console.log('console: transactions (listed, aborted, and their gaps skipped)');
 }

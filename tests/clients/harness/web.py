@@ -32,7 +32,7 @@ class WebCluster(Ottla):
         self.api("POST", f"/v1/topics/{topic}/records", {"records": [{"value": value} for value in values]})
 
     def grow(self, topic, partitions):
-        self.run("topic", "add-partitions", topic, "--partitions", str(partitions))
+        self.run("topic", "add-partitions", topic, "--partitions", str(partitions), "--yes")
 
     def values(self, topic):
         return [record.value.decode() for record in self.records(topic)]

@@ -91,8 +91,8 @@ def ottla(*words):
 
 ottla("topic", "create", TOPIC)
 for operation in ("read", "write"):
-    ottla("acl", "allow", "alice", operation, "--topic", TOPIC)
-ottla("acl", "allow", "alice", "read", "--group", "billing")
+    ottla("acl", "allow", "sso:alice", operation, "--topic", TOPIC)
+ottla("acl", "allow", "sso:alice", "read", "--group", "billing")
 
 
 def librdkafka(user, tokens=None, errors=None, **of_token):

@@ -71,7 +71,9 @@ class CappedCluster(launcher.Cluster):
     def start_node(self, node):
         # The clients take most of the CPU time, which must not cause elections.
         timing = {"election_min_ms": 4000, "election_max_ms": 6000, "retention_check_ms": 1000}
-        self.start(node, self.binary, tier_location=self.work / "tier", **timing)
+        # The loads have more replicas and connections than the defaults admit, to show a margin.
+        counts = dict.fromkeys(["replicas_max", "http_connections_max", "kafka_connections_max"], 4 * self.limit // MIB)
+        self.start(node, self.binary, tier_location=self.work / "tier", **timing, **counts)
 
     def sample(self):
         while not self.closed.wait(0.02):

@@ -186,8 +186,8 @@ def a_share_group_with_a_backlog_resumes_at_its_start_offset(kafka, ottla, progr
     assert 0 < start <= 200, start
     ottla.run("mirror", *flags, "--once")
     if start < 200:
-        assert_mentions(ottla.run("mirror", "promote", *flags, code=5), "senders", "--repeat-jobs", str(200 - start))
-    ottla.run("mirror", "promote", *flags, "--repeat-jobs")
+        assert_mentions(ottla.run("mirror", "promote", *flags, code=5), "senders", "--accept-loss offsets", str(200 - start))
+    ottla.run("mirror", "promote", *flags, "--accept-loss", "offsets")
     delivered = programs.lines("ShareReader", ottla.addresses, "senders", "mails", 250 - start)
     assert_equal(delivered, [f"value-{number}" for number in range(start, 250)])
 

@@ -193,7 +193,9 @@ def the_documented_permissions_suffice(kafka, ottla, programs):
     ottla.run("mirror", *flags, "--dry-run", "--include", "acls")
     ottla.run("mirror", *flags, "--once")
     writer.write("ledger", range(10, 20))
-    ottla.run("mirror", "promote", *flags, "--repeat-jobs")
+    # The flag is for the jobs that repeat. It would also turn hidden offsets into a warning.
+    output = ottla.run("mirror", "promote", *flags, "--accept-loss", "offsets")
+    assert "may not describe" not in output, output
     ottla.run("mirror", "verify", *flags)
     assert_copied(kafka, ottla, ["ledger"])
     assert_equal(ottla.committed("auditors"), {("ledger", 0): (6, "")})

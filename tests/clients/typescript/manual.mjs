@@ -143,8 +143,11 @@ export async function work() {
   await done(POST('/v1/queues/{queue}/redrive', { params, body: { topic: 'emails', partition: 0, offset: 0 } }))
   await done(POST('/v1/queues/{queue}/reset', { params, body: { to: 'earliest' } }))
   await done(POST('/v1/queues/{queue}/reset', { params, body: { timestamp: 0 } }))
-  await done(POST('/v1/queues/{queue}/reset', { params, body: { offsets: [job] } }))
-  const changed = await bodyOf(PATCH('/v1/queues/{queue}', { params, body: { add_topics: ['visits'], remove_topics: ['emails'] } }))
+  await done(POST('/v1/queues/{queue}/reset', { params: { ...params, query: { accept_loss: true } }, body: { offsets: [job] } }))
+  const body = { add_topics: ['visits'], remove_topics: ['emails'] }
+  const { impact } = await bodyOf(PATCH('/v1/queues/{queue}', { params: { ...params, query: { dry_run: true } }, body }))
+  assert.ok(impact?.needs_acceptance)
+  const changed = await bodyOf(PATCH('/v1/queues/{queue}', { params: { ...params, query: { confirm: impact.confirm } }, body }))
   assert.ok(changed.scheduled_lost?.jobs)
-  await done(DELETE('/v1/queues/{queue}', { params }))
+  await done(DELETE('/v1/queues/{queue}', { params: { ...params, query: { accept_loss: true } } }))
 }

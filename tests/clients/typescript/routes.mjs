@@ -60,7 +60,9 @@ for (const scope of ['', '/t']) {
 await send('POST /')
 await send('PUT /v1/quotas', { user: 't', fetch_bytes_per_second: 1_000_000 })
 await send('PATCH /v1/topics/t', { partitions: 2 })
-await send('PATCH /v1/topics/t/config', { 'retention.ms': '86400000' })
+const retention = { 'retention.ms': '86400000' }
+const { impact } = await send('PATCH /v1/topics/t/config?dry_run=true', retention)
+await send(`PATCH /v1/topics/t/config?confirm=${impact.confirm}`, retention)
 await send(`POST /v3/clusters/${cluster_id}/topics/t/configs:alter`, { data: [{ name: 'retention.ms', operation: 'DELETE' }] })
 await send('PATCH /v1/cluster/config', {})
 await send('PATCH /v1/brokers/1', { state: 'active' })
@@ -73,10 +75,13 @@ await send('POST /v1/cluster/tier-takeover', { cluster_id })
 await send('POST /v1/moves', { topic: 't', replication_factor: 1, dry_run: true })
 await send('DELETE /v1/moves')
 await send('PUT /v1/offsets', { offsets: (await send('GET /v1/offsets')).offsets, mode: 'validate' })
+const session = crypto.randomUUID()
 await send('PUT /v1/topics/copy/origin', {
-  kind: 'mirror', session: crypto.randomUUID(), session_timeout_ms: 60000, source_cluster_id: crypto.randomUUID(),
+  kind: 'mirror', session, session_timeout_ms: 60000, source_cluster_id: crypto.randomUUID(),
   source_topic_id: crypto.randomUUID(), target: { create: { config: {}, partitions: 1, replication_factor: 1 } },
 })
+await send(`PUT /v1/copy-sessions/${session}/round`, { state: 'whole', moment_ms: Date.now(), diverged_groups: ['t'] })
+assert.equal((await send('POST /v1/mirrors/rounds', { topics: ['copy'] })).rounds.length, 1)
 
 /** The path parameters that are not `t`. @type {Record<string, string | number>} */
 const names = { broker: 1, cluster: cluster_id, guid, id: 1, name: 'retention.ms', partition: 0, queue: 't-jobs', version: 1 }
@@ -93,7 +98,8 @@ await send('GET /v1/topics/t/partitions/0/records?offset=99')
 for (const { transactional_id } of (await send('GET /v1/transactions')).transactions) {
   await send(`GET /v1/transactions/${encodeURIComponent(transactional_id)}`)
 }
-await send('POST /v1/topics/t/partitions/0/trim', { offset: 3 })
+for (const path of ['topics/t', 'queues/t-jobs', 'groups/billing', 'groups/billing/offsets']) await send(`DELETE /v1/${path}?dry_run=true`)
+await send('POST /v1/topics/t/partitions/0/trim?accept_loss=true', { offset: 3 })
 for (const path of ['/config/t', '/config', '/mode/t', '/mode']) await send(`DELETE ${path}`)
 
 // The check itself must notice a field that is nested in a schema with several parts.

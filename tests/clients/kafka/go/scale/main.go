@@ -171,7 +171,7 @@ func replaceBroker(ctx context.Context, c *cluster) {
 		return c.command(ctx, fmt.Sprint("cluster safe-to-stop ", added.id))
 	})
 	timed("decommissioning a broker", func() {
-		parts.Check(c.command(ctx, fmt.Sprint("broker decommission --wait ", leaving.id)))
+		parts.Check(c.command(ctx, fmt.Sprint("broker decommission --yes --wait ", leaving.id)))
 	})
 	c.kill(leaving)
 	c.awaitHealthy(ctx)
