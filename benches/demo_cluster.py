@@ -44,17 +44,18 @@ def request(address: str, method: str, path: str, body: bytes | None = None, med
         time.sleep(0.05)
 
 
-def wait_until(what: str, condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + TIMEOUT_SECONDS
+def wait_until(what: str, condition: Callable[[], bool], pause_seconds: float = 0.1, timeout_seconds: float = TIMEOUT_SECONDS) -> None:
+    deadline = time.monotonic() + timeout_seconds
     while not condition():
         if time.monotonic() > deadline:
             raise TimeoutError(f"timed out waiting until {what}")
-        time.sleep(0.1)
+        time.sleep(pause_seconds)
 
 
 def cpu_seconds(pid: int) -> float:
-    ticks = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
-    return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
+    """Returns the user and system time of a process from its CPU clock, because /proc counts only in steps of 10 ms."""
+    # Python lacks clock_getcpuclockid(3). This is the id that it returns on Linux.
+    return time.clock_gettime(~pid << 3 | 2)
 
 
 class Cluster:
