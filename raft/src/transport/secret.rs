@@ -1,7 +1,7 @@
 //! The secret shared by the nodes of a cluster, and proofs of knowing it. The secret itself is
 //! never sent.
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use std::fmt;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ impl ClusterSecret {
     }
 
     fn mac(&self, parts: &[&[u8]]) -> Hmac<Sha256> {
-        let mut mac = <Hmac<Sha256> as Mac>::new_from_slice(&self.0).expect("HMAC accepts any key");
+        let mut mac = Hmac::<Sha256>::new_from_slice(&self.0).expect("HMAC accepts any key");
         for part in parts {
             mac.update(part);
         }

@@ -2,7 +2,7 @@
 //! limited number of threads, successful checks are cached for a while, and repeated failures are
 //! throttled.
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use parking_lot::Mutex;
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{AccessTable, User};
@@ -140,8 +140,8 @@ impl Logins {
     }
 
     fn fingerprint(&self, name: &str, password: &str) -> Fingerprint {
-        let mut mac = <Hmac<Sha256> as Mac>::new_from_slice(&self.key)
-            .expect("HMAC accepts keys of any length");
+        let mut mac =
+            Hmac::<Sha256>::new_from_slice(&self.key).expect("HMAC accepts keys of any length");
         // NUL is a safe separator, because no user name contains it.
         for part in [name.as_bytes(), b"\0", password.as_bytes()] {
             mac.update(part);

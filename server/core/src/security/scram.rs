@@ -14,8 +14,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use hmac::digest::KeyInit;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256, Sha512};
 use std::fmt;
@@ -84,7 +83,7 @@ impl Mechanism {
 }
 
 fn mac<M: Mac + KeyInit>(key: &[u8], text: &[u8]) -> Vec<u8> {
-    let mut mac = <M as Mac>::new_from_slice(key).expect("HMAC accepts keys of any length");
+    let mut mac = M::new_from_slice(key).expect("HMAC accepts keys of any length");
     mac.update(text);
     mac.finalize().into_bytes().to_vec()
 }
