@@ -44,6 +44,8 @@ pub struct MomentEnds {
     pub last_stable_offset: u64,
     /// The offset after the last commit marker. It can be higher than necessary.
     pub commits_end: u64,
+    /// The leader epoch. A record of a later one below the high watermark has replaced a lost one.
+    pub leader_epoch: u64,
 }
 
 /// How the transactions in the copies of a mirror relate to a [`Moment`] of its source.

@@ -124,6 +124,7 @@ fn to_stored(moment: Moment, is_tiered: impl Fn(Uuid) -> bool) -> Option<StoredM
         high_watermark: ends.high_watermark,
         last_stable_offset: ends.last_stable_offset,
         commits_end: ends.commits_end.min(ends.high_watermark),
+        leader_epoch: ends.leader_epoch,
     };
     let mut stored = StoredMoment { topics: BTreeMap::new(), offsets: BTreeMap::new() };
     for topic in moment.topics {

@@ -229,9 +229,13 @@ impl Transactions {
             let (group, stable) = (partition.raft_group().id(), partition.local_ends());
             let high_watermark = stable.ends.high_watermark;
             let history = self.replicas.replicated(group)?.transaction_history(high_watermark);
-            let (last_stable_offset, commits_end) =
-                (stable.last_stable_offset, history.commits_end);
-            Some((group, MomentEnds { high_watermark, last_stable_offset, commits_end }))
+            let ends = MomentEnds {
+                high_watermark,
+                last_stable_offset: stable.last_stable_offset,
+                commits_end: history.commits_end,
+                leader_epoch: stable.ends.leader_epoch,
+            };
+            Some((group, ends))
         });
         LedEnds(ends.collect())
     }

@@ -35,6 +35,8 @@ pub struct StoredEnds {
     pub last_stable_offset: u64,
     /// No commit marker lies between this offset and the high watermark.
     pub commits_end: u64,
+    /// A record of a later epoch below the high watermark has replaced one that a recovery lost.
+    pub leader_epoch: u64,
 }
 
 /// Returns the directory of a cluster's moments. Its name is no topic id, so sweeps ignore it.

@@ -3,7 +3,8 @@
 //!
 //! A position that is behind the backup's may have been rewound on purpose, and advancing it would
 //! skip the records in between. The target does not record who has committed an offset, so an
-//! offset counts as restored if it is that of the newest backup whose records the target has.
+//! offset counts as restored if it is that of the newest backup whose records the target has. A
+//! group that lacks an offset which a restore has set was deleted, and is at the log start.
 
 use super::reader::SavedLog;
 use super::snapshot::{SavedPartition, Snapshot};
@@ -57,6 +58,18 @@ pub(super) struct Baseline {
     groups: BTreeSet<Row>,
     /// The same for queues, if that backup has only their start offsets.
     queues: BTreeSet<Row>,
+    completed: Completed,
+}
+
+/// The restore that has written all its records. Only then does a restore set group offsets.
+#[derive(Debug, Clone, Copy, Default)]
+enum Completed {
+    /// The target is empty, or ends within a backup.
+    #[default]
+    None,
+    /// The target ends where the backup of [`Baseline::groups`] does.
+    Earlier,
+    Current,
 }
 
 impl Baseline {
@@ -74,6 +87,7 @@ impl Baseline {
         }
         // Otherwise this may be a repetition, after which no earlier offset is the restore's.
         if !adds_records {
+            baseline.completed = Completed::Current;
             return Ok(baseline);
         }
         let mut names = Snapshot::names(storage).await?;
@@ -87,6 +101,9 @@ impl Baseline {
             };
             if baseline.has_records_of(&earlier, current) {
                 baseline.add_positions(&earlier, current)?;
+                if baseline.ends_with(&earlier) {
+                    baseline.completed = Completed::Earlier;
+                }
                 break;
             }
         }
@@ -108,6 +125,15 @@ impl Baseline {
                 let mut partitions = (0..).zip(&topic.partitions);
                 partitions.all(|(number, saved)| lowest_end(saved) <= self.end(name, number))
             })
+    }
+
+    /// Returns whether the target has no record after those of `earlier`.
+    fn ends_with(&self, earlier: &Snapshot) -> bool {
+        self.ends.iter().all(|(name, ends)| {
+            (0..).zip(ends).all(|(number, end)| {
+                *end <= earlier.partition(name, number).map_or(0, |saved| saved.next)
+            })
+        })
     }
 
     fn add_positions(&mut self, earlier: &Snapshot, current: &Snapshot) -> Result<(), Error> {
@@ -141,6 +167,24 @@ impl Baseline {
     pub(super) fn group(&self, group: &str, topic: &str, number: u32, offset: u64) -> Position {
         let row = (group.to_owned(), topic.to_owned(), number, offset);
         Position { offset, end: self.end(topic, number), is_restored: self.groups.contains(&row) }
+    }
+
+    /// Describes a group without an offset in the target, if a restore has given it one.
+    pub(super) fn deleted_group(
+        &self,
+        group: &str,
+        topic: &str,
+        number: u32,
+        log_start: u64,
+    ) -> Option<Position> {
+        let row = |offset| (group.to_owned(), topic.to_owned(), number, offset);
+        let was_restored = match self.completed {
+            Completed::None => false,
+            Completed::Earlier => self.groups.range(row(0)..=row(u64::MAX)).next().is_some(),
+            Completed::Current => true,
+        };
+        let end = self.end(topic, number);
+        was_restored.then_some(Position { offset: log_start, end, is_restored: false })
     }
 
     /// Removes the changes from `plan` that would advance diverged queues, and returns their names.

@@ -784,10 +784,17 @@ impl<'a> Restore<'a> {
                 .get(&topic.id)
                 .and_then(|id| existing.get(&(group.to_owned(), *id, number)));
             let lacks_output = is_cut && !options.latest_offsets.iter().any(|it| it == group);
-            let has_diverged = current.is_some_and(|(offset, _)| {
-                let position = plan.baseline.group(group, name.as_str(), number, *offset);
-                position.has_diverged(desired.0, lacks_output)
-            });
+            let (baseline, name) = (&plan.baseline, name.as_str());
+            let position = match current {
+                Some((offset, _)) => Some(baseline.group(group, name, number, *offset)),
+                None => baseline.deleted_group(
+                    group,
+                    name,
+                    number,
+                    ends.log_start_offset.min(desired.0),
+                ),
+            };
+            let has_diverged = position.is_some_and(|it| it.has_diverged(desired.0, lacks_output));
             if has_diverged && !options.rewind_groups {
                 diverged_groups.insert(group.to_owned());
             } else if offsets::would_change(current, &desired, mode) {

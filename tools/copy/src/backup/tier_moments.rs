@@ -101,6 +101,9 @@ fn can_reach(moment: StoredEnds, saved: &SavedPartition, end: u64, fork: Option<
     let unmarked_below = saved.transactions.as_ref().map_or(0, |it| it.unmarked_below);
     let has_markers = unmarked_below <= moment.last_stable_offset.max(saved.log_start)
         || saved.gaps.as_ref().is_some_and(|gaps| !gaps.is_empty());
+    // A recovery that loses only records which were not uploaded abandons no history.
+    let recovered = saved.epochs.iter().find(|start| start.epoch > moment.leader_epoch);
+    let fork = fork.into_iter().chain(recovered.map(|start| start.start_offset)).min();
     moment.commits_end <= end && has_markers && fork.is_none_or(|it| it >= moment.high_watermark)
 }
 
@@ -108,10 +111,23 @@ fn can_reach(moment: StoredEnds, saved: &SavedPartition, end: u64, fork: Option<
 mod tests {
     use super::super::snapshot::SavedTransactions;
     use super::*;
+    use protocol::api::EpochStart;
+
+    const MOMENT: StoredEnds =
+        StoredEnds { high_watermark: 10, last_stable_offset: 8, commits_end: 6, leader_epoch: 3 };
+
+    #[test]
+    fn a_later_epoch_below_the_end_of_a_moment_has_replaced_its_records() {
+        for (epoch, start_offset, expected) in [(3, 4, true), (4, 10, true), (131_075, 9, false)] {
+            let epochs =
+                vec![EpochStart { epoch: 1, start_offset: 0 }, EpochStart { epoch, start_offset }];
+            let saved = SavedPartition { epochs, ..SavedPartition::default() };
+            assert_eq!(can_reach(MOMENT, &saved, 20, None), expected, "{epoch} at {start_offset}");
+        }
+    }
 
     #[test]
     fn a_partition_needs_the_commits_of_a_moment_and_the_markers_after_it() {
-        let moment = StoredEnds { high_watermark: 10, last_stable_offset: 8, commits_end: 6 };
         for (end, unmarked_below, fork, expected) in [
             (6, 0, None, true),
             (5, 0, None, false),
@@ -123,7 +139,7 @@ mod tests {
             let transactions =
                 Some(SavedTransactions { unmarked_below, ..SavedTransactions::default() });
             let saved = SavedPartition { transactions, ..SavedPartition::default() };
-            let found = can_reach(moment, &saved, end, fork);
+            let found = can_reach(MOMENT, &saved, end, fork);
             assert_eq!(found, expected, "{end} {unmarked_below} {fork:?}");
         }
     }

@@ -225,7 +225,12 @@ mod tests {
 
     /// Returns a moment of one partition, in which a group may have an offset.
     fn moment([commits_end, stable, end]: [u64; 3], offset: Option<u64>) -> Moment {
-        let ends = MomentEnds { high_watermark: end, last_stable_offset: stable, commits_end };
+        let ends = MomentEnds {
+            high_watermark: end,
+            last_stable_offset: stable,
+            commits_end,
+            leader_epoch: 1,
+        };
         let rows = offset.map(|it| (("g".to_owned(), Uuid::nil(), 0), (it, String::new())));
         Moment {
             taken_at_ms: 0,
