@@ -4,7 +4,8 @@ import json
 from collections.abc import Callable
 from typing import Protocol
 
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import AdminClient
+from confluent_kafka.cimpl import NewTopic
 
 from . import groups, topics
 from .cluster import DEADLINE_SECONDS

@@ -3,8 +3,7 @@
 import time
 from collections.abc import Iterator
 
-# The stubs are older than the share consumer.
-from confluent_kafka import ShareConsumer  # type: ignore[attr-defined]
+from confluent_kafka import ShareConsumer
 
 from . import orders, readers, reads, topics, writes
 from .cluster import DEADLINE_SECONDS, JSON, wait_until

@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
-from typing import Any, Concatenate, Literal, ParamSpec
+from typing import Any, Concatenate, Literal
 
 from .cluster import Clusters
 from .trial import Sample, Trial, Variant
@@ -16,7 +16,6 @@ ROUNDS_MIN_WITH_TARGET = 3
 # No further round starts after this time, which bounds a full run however slow single rows are.
 INPUT_SECONDS = 0.4
 
-Arguments = ParamSpec("Arguments")
 Measure = Literal["cpu", "elapsed", "memory"]
 
 
@@ -29,14 +28,14 @@ class Side:
     overrides: dict[str, Any] = field(default_factory=dict)
     size: int | None = None
 
-    def named(self, label: str) -> "Side":
+    def named(self, label: str) -> Side:
         return replace(self, label=label)
 
-    def on(self, **overrides: Any) -> "Side":
+    def on(self, **overrides: Any) -> Side:
         """Fixes fields of the `Variant`, whatever the options say."""
         return replace(self, overrides=self.overrides | overrides)
 
-    def sized(self, size: int) -> "Side":
+    def sized(self, size: int) -> Side:
         """Fixes the input, so that the ratio shows how the cost of a unit grows."""
         return replace(self, size=size)
 
@@ -48,7 +47,7 @@ class Side:
         return trial.sample
 
 
-def side(operation: Callable[Concatenate[Trial, Arguments], None], /, *args: Arguments.args, **kwargs: Arguments.kwargs) -> Side:
+def side[**P](operation: Callable[Concatenate[Trial, P], None], /, *args: P.args, **kwargs: P.kwargs) -> Side:
     return Side(lambda trial: operation(trial, *args, **kwargs))
 
 

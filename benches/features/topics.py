@@ -2,7 +2,6 @@
 
 import time
 from collections.abc import Sequence
-from typing import TypeVar
 
 from demo_cluster import EVICT_AT_ONCE, MIB
 
@@ -16,10 +15,8 @@ BATCH_BYTES_MAX = MIB // 2
 # The timestamp of a backlog's first record. Each further one is a millisecond later.
 FIRST_TIMESTAMP = int(time.time() - 86_400) * 1000
 
-Item = TypeVar("Item")
 
-
-def chunks(items: Sequence[Item], size: int) -> list[Sequence[Item]]:
+def chunks[Item](items: Sequence[Item], size: int) -> list[Sequence[Item]]:
     return [items[first : first + size] for first in range(0, len(items), size)]
 
 

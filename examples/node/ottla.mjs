@@ -1,4 +1,4 @@
-// A client for Ottla's HTTP API. Copy this file; it needs only Node.js 20.
+// A client for Ottla's HTTP API. Copy this file; it needs only Node.js 26.
 //
 //   const client = new Client(['http://localhost:8080', 'http://localhost:9080'])
 //   const producer = client.producer('orders')

@@ -1,4 +1,4 @@
-"""A client for Ottla's HTTP API. Copy this file; it needs only Python 3.11.
+"""A client for Ottla's HTTP API. Copy this file; it needs only Python 3.14.
 
     client = Client(["http://localhost:8080", "http://localhost:9080"])
     with client.producer("orders") as producer:
@@ -114,7 +114,7 @@ class Client:
         self._current = 0
         self._idle: list[deque[HTTPConnection]] = [deque() for _ in nodes]
 
-    def producer(self, topic: str, batch_bytes: int = BATCH_BYTES) -> "Producer":
+    def producer(self, topic: str, batch_bytes: int = BATCH_BYTES) -> Producer:
         path = f"/v1/topics/{quote(topic, safe='')}/records"
         return Producer(lambda body: self._write(path, body), batch_bytes)
 

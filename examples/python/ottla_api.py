@@ -5,14 +5,12 @@ import sys
 import time
 from collections.abc import Callable
 from http.client import HTTPException
-from typing import Any, TypeVar
+from typing import Any
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 ATTEMPTS = 8
 TIMEOUT_SECONDS = 35  # Longer than the server's own timeout of 30 seconds.
-
-T = TypeVar("T")
 
 
 class ApiError(Exception):
@@ -41,7 +39,7 @@ def request(method: str, url: str, body: object = None, headers: dict[str, str] 
         raise ApiError(f"{url}: {error}", retriable=True) from error
 
 
-def retry(action: Callable[[], T]) -> T:
+def retry[T](action: Callable[[], T]) -> T:
     """Repeats the action with exponential backoff while it fails with a retriable error."""
     for attempt in range(ATTEMPTS - 1):
         try:

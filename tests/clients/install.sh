@@ -1,19 +1,20 @@
 # shellcheck shell=bash
 # Installs Kafka clients beside the build's other output. `run` and `with-readers` source this in the repository's root.
 
-PYTHON=(confluent-kafka==2.12.1 kafka-python==2.3.3 aiokafka==0.14.0
-    python-snappy==0.7.3 lz4==4.4.5 zstandard==0.26.0 cramjam==2.15.0)
+# lz4, which kafka-python needs, has no wheel for Python 3.15. That is why .python-version names 3.14.
+PYTHON=(confluent-kafka==2.16.2 kafka-python==3.0.13 aiokafka==0.15.0
+    python-snappy==0.7.3 lz4==4.4.5 zstandard==0.26.0 cramjam==2.15.1)
 
 here=$(realpath tests/clients/kafka)
 installed=$(realpath -m "${CARGO_TARGET_DIR:-target}")/clients
 mkdir -p "$installed"
 
 python_packages() {
-    # Half of an installation does not count.
-    if [ ! -e "$installed/python/complete" ]; then
+    # Half of an installation does not count, nor does one of other versions.
+    if [ "$(cat "$installed/python/complete" 2>/dev/null)" != "${PYTHON[*]}" ]; then
         python3 -m venv --clear "$installed/python" &&
             "$installed/python/bin/pip" install --quiet "${PYTHON[@]}" &&
-            touch "$installed/python/complete"
+            echo "${PYTHON[*]}" >"$installed/python/complete"
     fi
 }
 

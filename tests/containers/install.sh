@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Installs the programs of the scenarios below $TOOLS. `run` sources this file. Nothing is installed on the host.
 
-PYTHON=(PyYAML==6.0.3 confluent-kafka==2.12.1 podman-compose==1.5.0)
+PYTHON=(PyYAML==6.0.5 confluent-kafka==2.16.2 podman-compose==1.6.0)
 CLIENTS=(kubernetes-client=1.34.3 kubernetes-helm=4.2.0)
 SERVERS=(kubernetes-server=1.34.3 kubernetes-node=1.34.3 etcd=3.4.16 coredns=1.8.4 prometheus=2.34.0)
 RUNTIME=(containerd runc containernetworking-plugins iptables iproute2 conntrack podman netavark aardvark-dns catatonit

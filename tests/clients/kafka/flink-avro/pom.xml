@@ -1,4 +1,4 @@
-<!-- Flink SQL with the avro-confluent format. -->
+<!-- Flink SQL with the avro-confluent format. Flink 2.1 is the latest line for which both the format and the Kafka connector resolve. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>ottla</groupId>
@@ -48,10 +48,16 @@
       <artifactId>flink-table-runtime</artifactId>
       <version>2.1.1</version>
     </dependency>
+    <!-- Kafka's own version of the API is too old for this provider. -->
+    <dependency>
+      <groupId>org.slf4j</groupId>
+      <artifactId>slf4j-api</artifactId>
+      <version>2.0.20</version>
+    </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-simple</artifactId>
-      <version>1.7.36</version>
+      <version>2.0.20</version>
     </dependency>
   </dependencies>
 </project>

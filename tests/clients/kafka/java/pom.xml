@@ -1,4 +1,5 @@
 <!-- Fetches the jars: mvn dependency:copy-dependencies -DoutputDirectory=FOLDER -->
+<!-- All of Kafka's jars have the latest version for which connect-file resolves. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>ottla</groupId>
@@ -42,10 +43,16 @@
       <artifactId>connect-mirror</artifactId>
       <version>4.3.1</version>
     </dependency>
+    <!-- Kafka's own version of the API is too old for this provider. -->
+    <dependency>
+      <groupId>org.slf4j</groupId>
+      <artifactId>slf4j-api</artifactId>
+      <version>2.0.20</version>
+    </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-simple</artifactId>
-      <version>1.7.36</version>
+      <version>2.0.20</version>
     </dependency>
   </dependencies>
 </project>

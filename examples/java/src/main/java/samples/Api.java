@@ -1,8 +1,5 @@
 package samples;
 
-import com.fasterxml.jackson.core.JsonProcessingException;
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.IOException;
 import java.net.URI;
 import java.net.URLEncoder;
@@ -14,6 +11,9 @@ import java.net.http.HttpResponse.BodyHandlers;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.Map;
+import tools.jackson.core.JacksonException;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.ObjectMapper;
 
 /** JSON requests to Ottla's HTTP API, with retries. */
 final class Api {
@@ -67,13 +67,13 @@ final class Api {
         JsonNode error;
         try {
             error = JSON.readTree(response.body());
-        } catch (JsonProcessingException notJson) { // For example, a load balancer's error page.
+        } catch (JacksonException notJson) { // For example, a load balancer's error page.
             error = JSON.missingNode();
         }
         throw new Failure(
-                error.path("message").asText("HTTP " + status),
+                error.path("message").asString("HTTP " + status),
                 error.path("retriable").asBoolean(status >= 500),
-                error.path("error_code").asInt());
+                error.path("error_code").asInt(0));
     }
 
     /** Repeats the action with exponential backoff while it fails with a retriable error. */

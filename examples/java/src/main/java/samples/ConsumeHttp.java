@@ -1,10 +1,10 @@
 package samples;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import java.io.IOException;
 import java.util.List;
 import java.util.Map;
 import java.util.UUID;
+import tools.jackson.databind.JsonNode;
 
 /** Prints the values of a topic as a member of a consumer group, over HTTP. */
 public final class ConsumeHttp {
@@ -30,7 +30,7 @@ public final class ConsumeHttp {
                     JsonNode page = call("GET", member + "/records" + query, null);
                     delivery = page.get("delivery").asLong();
                     for (JsonNode record : page.get("records")) {
-                        Terminal.print(record.path("value").textValue());
+                        Terminal.print(record.path("value").stringValue(null));
                         remaining--;
                     }
                     if (!page.get("records").isEmpty()) { // Leaving the group would not commit them.
