@@ -39,3 +39,6 @@ pub const USER_CREATION_LEVEL: u32 = 8;
 
 /// The call that waits for records in all partitions of one leader.
 pub const SHARED_WAIT_LEVEL: u32 = 8;
+
+/// The call that claims or appends many dead letters of one partition.
+pub const BULK_LETTERS_LEVEL: u32 = 8;

@@ -26,11 +26,11 @@ use super::repair::diagnose::Diagnose;
 use super::repair::discard::{DiscardEntries, HealAt, SettleLoss};
 use super::repair::recover::InspectReplicas;
 use super::replicas::{
-    AppendBatch, AppendKeyed, AppendLetter, AwaitReadable, ClaimKey, ConfirmFollower, CopyBatches,
-    CopyTransactions, CountRecords, DiskTopics, EndCopied, FetchBatches, FindKey, FindOldest,
-    GetExpiryEnd, GetHeldBack, GetHistory, GetStableEnds, GetTail, GetTransactionHistory,
-    ReadBatches, ReadForLeader, ReadReplica, ReadUndecided, ReadWithMarkers, ReportDiskUsage,
-    ReportScarceInodes, SkipRecords, TrimLog,
+    AppendBatch, AppendKeyed, AppendLetter, AwaitReadable, BulkLetters, ClaimKey, ConfirmFollower,
+    CopyBatches, CopyTransactions, CountRecords, DiskTopics, EndCopied, FetchBatches, FindKey,
+    FindOldest, GetExpiryEnd, GetHeldBack, GetHistory, GetStableEnds, GetTail,
+    GetTransactionHistory, ReadBatches, ReadForLeader, ReadReplica, ReadUndecided, ReadWithMarkers,
+    ReportDiskUsage, ReportScarceInodes, SkipRecords, TrimLog,
 };
 use super::routing::{Call, GetLeaders, GetPermit, reencode_reply, reencode_request};
 use super::transactions::{
@@ -145,6 +145,7 @@ pub const CALLS: &[Row] = &[
     codec::<ExportProgress>(),
     codec::<ImportProgress>(),
     codec::<AppendLetter>(),
+    codec::<BulkLetters>(),
     codec::<CountRecords>(),
     codec::<SkipRecords>(),
     codec::<GetExpiryEnd>(),

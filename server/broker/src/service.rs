@@ -29,9 +29,9 @@ use super::repair::diagnose::Diagnose;
 use super::repair::discard::{DiscardEntries, HealAt, SettleLoss};
 use super::repair::recover::InspectReplicas;
 use super::replicas::{
-    AppendBatch, AppendKeyed, AppendLetter, AwaitReadable, ClaimKey, ConfirmFollower, CopyBatches,
-    CopyTransactions, CountRecords, DiskTopics, EndCopied, FetchBatches, FindKey, FindOldest,
-    GetExpiryEnd, GetHeldBack, GetHistory, GetRevision, GetStableEnds, GetTail,
+    AppendBatch, AppendKeyed, AppendLetter, AwaitReadable, BulkLetters, ClaimKey, ConfirmFollower,
+    CopyBatches, CopyTransactions, CountRecords, DiskTopics, EndCopied, FetchBatches, FindKey,
+    FindOldest, GetExpiryEnd, GetHeldBack, GetHistory, GetRevision, GetStableEnds, GetTail,
     GetTransactionHistory, ReadBatches, ReadForLeader, ReadReplica, ReadUndecided, ReadWithMarkers,
     ReportDiskUsage, ReportScarceInodes, SkipRecords, TrimLog,
 };
@@ -130,6 +130,12 @@ impl PeerService {
                 let (AppendLetter(call), terms) = raw.decode::<AppendLetter>()?;
                 _admitted = replicas.admission().produce(call.batch.bytes().len())?;
                 let call = AppendLetter(replicas.validate_append(&raw.target, call).await?);
+                Ok(raw.prepare_decoded(replicas, call, terms))
+            }
+            BulkLetters::KIND => {
+                let (call, terms) = raw.decode::<BulkLetters>()?;
+                _admitted = replicas.admission().produce(call.bytes())?;
+                let call = Box::pin(replicas.validate_letters(&raw.target, call)).await?;
                 Ok(raw.prepare_decoded(replicas, call, terms))
             }
             CopyBatches::KIND => {

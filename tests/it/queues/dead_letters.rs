@@ -1,6 +1,7 @@
 //! Dead records, their dead letters, and redrives.
 
-use super::worker::{each, start_with_queue};
+use super::worker::{Worker, each, start_with_queue};
+use crate::harness::embedded::{Cluster, stable_leaders};
 use serde_json::{Value, json};
 
 /// Returns the headers of a record as an object.
@@ -43,6 +44,61 @@ async fn a_dead_letter_has_the_record_and_the_cause() {
         );
     }
     worker.assert_nothing_to_receive().await;
+    cluster.stop().await;
+}
+
+async fn entries_written(worker: &Worker) -> usize {
+    let metrics = worker.0.metrics().await;
+    let mut lines = metrics.lines();
+    let count = lines.find_map(|it| it.strip_prefix("ottla_storage_entries_written_total "));
+    count.unwrap().parse().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dead_letters_in_bulk_share_the_updates_of_their_queue() {
+    const LETTERS: usize = 2000;
+    /// Two updates for each of at most five bulk writes, the rejections, and some slack. Letters
+    /// with calls of their own take more than twice as many.
+    const SHARED_ENTRIES_MAX: usize = 24;
+    let (cluster, worker) = start_with_queue(json!({"dead_letter_topic": "dead"})).await;
+    worker.enqueue(&vec!["job"; LETTERS]).await;
+    let held = worker.receive(LETTERS).await;
+    let before = entries_written(&worker).await;
+    for records in held.chunks(1000) {
+        worker.settle("reject", records).await;
+    }
+    worker.wait_for_counts(json!({"dead_total": LETTERS, "dying": 0})).await;
+    // Each letter has a claim and a batch.
+    let entries = entries_written(&worker).await - before;
+    assert!(entries <= 2 * LETTERS + SHARED_ENTRIES_MAX, "{entries} entries");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dead_letters_in_bulk_reach_the_partition_of_their_key_once_and_in_order() {
+    const LETTERS: usize = 90;
+    let cluster = Cluster::start_with(3, stable_leaders).await;
+    let worker = Worker(cluster.client(0));
+    worker.0.create_topic("spread", json!({"partitions": 3})).await;
+    worker.create(json!({"dead_letter_topic": "spread", "order_by_key": false})).await;
+    let record = |n: usize| json!({"key": format!("k{}", n % 10), "value": n.to_string()});
+    let records = json!({"records": (0..LETTERS).map(record).collect::<Vec<_>>()});
+    // The records themselves show where their letters belong.
+    for topic in ["t", "spread"] {
+        worker.call(&format!("POST topics/{topic}/records"), records.clone()).await;
+    }
+    worker.settle("reject", &worker.receive(LETTERS).await).await;
+    worker.wait_for_counts(json!({"dead_total": LETTERS, "dying": 0})).await;
+    let mut total = 0;
+    for partition in 0..3 {
+        let path = format!("/v1/topics/spread/partitions/{partition}/records?read=linearizable");
+        let page = worker.0.json(&path).await;
+        let found = page["records"].as_array().unwrap();
+        let (originals, letters) = found.split_at(found.len() / 2);
+        assert_eq!(each(letters, "value"), each(originals, "value"), "partition {partition}");
+        total += letters.len();
+    }
+    assert_eq!(total, LETTERS);
     cluster.stop().await;
 }
 

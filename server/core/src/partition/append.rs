@@ -80,16 +80,24 @@ pub struct Submitter {
     /// batch cannot arrive in the meantime, so a gap is rejected at once. Its batches are not
     /// merged.
     is_in_order: bool,
+    /// The only term in which its batches with a producer id may be appended.
+    term: Option<Term>,
     pub(super) observer: Option<Arc<dyn ProposalObserver>>,
 }
 
 impl Submitter {
     /// A caller that waits for each batch to be started.
-    pub const IN_ORDER: Self = Self { is_in_order: true, observer: None };
+    pub const IN_ORDER: Self = Self { is_in_order: true, term: None, observer: None };
+
+    /// A caller that waits for each batch to be started, and whose batches have different producer
+    /// ids. Within one term, a batch enters the log only if all that were queued before it do.
+    pub fn in_term(term: Term) -> Self {
+        Self { is_in_order: true, term: Some(term), observer: None }
+    }
 
     /// A caller that holds back its next batch until `observer` is notified, if it has one.
     pub fn observed_by(observer: Option<Arc<dyn ProposalObserver>>) -> Self {
-        Self { is_in_order: observer.is_some(), observer }
+        Self { is_in_order: observer.is_some(), term: None, observer }
     }
 
     pub fn is_in_order(&self) -> bool {
@@ -175,6 +183,7 @@ impl Partition {
         required_term: Option<Term>,
     ) -> Started {
         let deadline = append.deadline;
+        let required_term = required_term.or(submitter.term);
         let gap_wait = if submitter.is_in_order { GapWait::Over } else { GapWait::Left };
         let term =
             self.leader_term().ok().filter(|term| required_term.is_none_or(|it| it == *term));

@@ -36,7 +36,7 @@ pub struct KeyedRequest {
     pub(super) key: Vec<u8>,
     id: ProducerId,
     fingerprint: i32,
-    home: Target,
+    pub(super) home: Target,
     homes: u32,
     /// The partition count by which the records are partitioned, unless the request names one
     /// partition.
@@ -116,12 +116,17 @@ impl KeyedRequest {
         target.group == self.home.group
     }
 
-    /// Reserves the key for this request. Fails with `KeyReused` if it has another stamp.
-    pub(super) async fn claim(&self, replicas: &Replicas, deadline: Instant) -> Result<(), Error> {
-        let call = ClaimKey {
+    /// Returns the call that reserves the key in its home.
+    pub(super) fn claim_call(&self) -> ClaimKey {
+        ClaimKey {
             claim: KeyClaim { producer_id: self.id.get(), stamp: self.stamp() },
             unless_known: (self.layout != Some(self.homes)).then(|| self.bare_id()),
-        };
+        }
+    }
+
+    /// Reserves the key for this request. Fails with `KeyReused` if it has another stamp.
+    pub(super) async fn claim(&self, replicas: &Replicas, deadline: Instant) -> Result<(), Error> {
+        let call = self.claim_call();
         Box::pin(replicas.router.route(replicas, &self.home, call, deadline)).await
     }
 
