@@ -253,6 +253,10 @@ impl Queues {
     }
 
     /// Waits until a broker may have a record, and returns that broker.
+    ///
+    /// Every broker is asked about all partitions. Unlike the reply of a reader's
+    /// [wait](crate::read::Wait), this one does not say which of them the broker leads, so grouping
+    /// them by their likely leaders would miss the records of one that has moved.
     async fn watch(&self, queue: &Queue) -> Result<NodeId, Error> {
         let new = || Arc::new(Semaphore::new(1));
         let key = (queue.id, queue.topics.keys().copied().collect());
