@@ -190,7 +190,7 @@ impl Error {
     /// Converts a failure of the connection to `broker` into an error.
     pub(super) fn from_reqwest(broker: &str, error: &reqwest::Error) -> Self {
         // The outer messages only repeat the URL; the innermost one names the reason.
-        let root_cause = source_chain(error).last().map(ToString::to_string).unwrap_or_default();
+        let root_cause = source_chain(error).last().map_or_default(ToString::to_string);
         let timed_out =
             (error.is_connect() && error.is_timeout()).then_some(ConnectError::TimedOut);
         let connect_error = source_chain(error).find_map(ConnectError::of).or(timed_out);

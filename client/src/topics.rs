@@ -458,7 +458,7 @@ impl Client {
         topic_id: Option<uuid::Uuid>,
         deadline: Instant,
     ) -> Result<(Fetched, crate::CallResponse), Error> {
-        let topic_id = topic_id.map(|id| format!("&topic_id={id}")).unwrap_or_default();
+        let topic_id = topic_id.map_or_default(|id| format!("&topic_id={id}"));
         let offset = request.offset;
         let bytes_max = request.bytes_max;
         let wait = request.wait.as_millis();

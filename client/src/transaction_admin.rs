@@ -36,9 +36,9 @@ impl Client {
         let parameters = [
             ("state", states.join(",")),
             ("prefix", query.prefix.clone()),
-            ("min_age_ms", query.age_min.map(|it| it.as_millis().to_string()).unwrap_or_default()),
+            ("min_age_ms", query.age_min.map_or_default(|it| it.as_millis().to_string())),
             ("after", query.after.clone().unwrap_or_default()),
-            ("limit", query.limit.map(|limit| limit.to_string()).unwrap_or_default()),
+            ("limit", query.limit.map_or_default(|limit| limit.to_string())),
         ];
         let set = parameters.iter().filter(|(_, value)| !value.is_empty());
         let pairs: Vec<String> =

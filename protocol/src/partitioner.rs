@@ -38,15 +38,13 @@ pub fn murmur2(data: &[u8]) -> u32 {
     // Java's arrays are at most i32::MAX long, and the length is mixed in as 32 bits.
     let length = u32::try_from(data.len() & 0xffff_ffff).expect("masked to 32 bits");
     let mut hash = SEED ^ length;
-    let mut words = data.chunks_exact(4);
-    for word in &mut words {
-        let word: [u8; 4] = word.try_into().expect("chunks_exact gives 4 bytes");
-        let mut k = u32::from_le_bytes(word).wrapping_mul(M);
+    let (words, rest) = data.as_chunks();
+    for word in words {
+        let mut k = u32::from_le_bytes(*word).wrapping_mul(M);
         k ^= k >> R;
         k = k.wrapping_mul(M);
         hash = hash.wrapping_mul(M) ^ k;
     }
-    let rest = words.remainder();
     if !rest.is_empty() {
         for (index, byte) in rest.iter().enumerate() {
             hash ^= u32::from(*byte) << (8 * index);

@@ -600,7 +600,8 @@ impl Node {
     /// Keeps a replica from being opened or removed, so that its log can be cut. Returns `None` if
     /// it runs.
     pub async fn lock_stopped(&self, id: GroupId) -> Option<OwnedMutexGuard<()>> {
-        Some(self.inner.registry.lock_group(id).await).filter(|_| self.running(id).is_none())
+        let guard = self.inner.registry.lock_group(id).await;
+        self.running(id).is_none().then_some(guard)
     }
 
     /// Stops a replica with a damaged log and transfers its leadership, provided that the other

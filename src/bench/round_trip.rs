@@ -35,5 +35,5 @@ fn parse(text: &str) -> Result<Duration, String> {
 /// Returns the clause that a report adds to its description of the nodes, which is empty without a
 /// delay.
 pub(super) fn describe(round_trip_ms: Option<f64>) -> String {
-    round_trip_ms.map(|ms| format!(", round-trip={ms}ms")).unwrap_or_default()
+    round_trip_ms.map_or_default(|ms| format!(", round-trip={ms}ms"))
 }

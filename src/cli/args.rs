@@ -48,7 +48,7 @@ pub(crate) fn command() -> Command {
         if command.is_subcommand_required_set() {
             return command;
         }
-        let help = command.get_after_help().map(|help| format!("{help}\n\n")).unwrap_or_default();
+        let help = command.get_after_help().map_or_default(|help| format!("{help}\n\n"));
         command.after_help(format!("{help}{EXIT_CODES}"))
     }
     help::with_groups(Cli::command().mut_subcommands(with_exit_codes))
@@ -59,7 +59,7 @@ pub(crate) fn command() -> Command {
 fn with_hint(mut error: clap::Error, command: &Command, args: &[OsString]) -> clap::Error {
     let rejected = error.get(ContextKind::InvalidSubcommand).or(error.get(ContextKind::InvalidArg));
     // An invalid value is reported with the name of its flag and a placeholder: `--offset <WHERE>`.
-    let rejected = rejected.map(ToString::to_string).unwrap_or_default();
+    let rejected = rejected.map_or_default(ToString::to_string);
     let rejected = rejected.split(' ').next().unwrap_or_default();
     let is_unknown = matches!(
         error.kind(),

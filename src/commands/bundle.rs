@@ -31,7 +31,7 @@ const BROKER_PATHS: &[&str] = &["/v1/cluster", "/v1/cluster/health", "/readyz", 
 /// Writes the bundle to a new file that only its owner can read.
 pub(crate) async fn write(path: &Path, findings: Value, client: &Client) -> io::Result<()> {
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
-    let brokers = client.cluster().await.map(|view| view.brokers).unwrap_or_default();
+    let brokers = client.cluster().await.map_or_default(|view| view.brokers);
     let per_broker = brokers.into_iter().map(async |broker| {
         let responses =
             fetch_paths(&client.at_broker(&broker.http, REQUEST_TIMEOUT), BROKER_PATHS).await;

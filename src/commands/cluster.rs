@@ -191,7 +191,7 @@ fn format_stop_check(StopCheck { view, reasons }: &StopCheck) -> String {
     let mut lines = if view.safe {
         vec![format!("broker {broker} can be stopped")]
     } else {
-        let summary = reasons.first().map(|it| format!(": {it}")).unwrap_or_default();
+        let summary = reasons.first().map_or_default(|it| format!(": {it}"));
         let mut lines = vec![format!("broker {broker} cannot be stopped safely{summary}")];
         lines.extend(reasons.iter().skip(1).map(|cause| format!("  cause: {cause}")));
         lines.push(format!("  {}", first_names(&view.in_the_way)));

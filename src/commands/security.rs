@@ -187,7 +187,7 @@ fn next_steps(summary: &SecurityInitSummary) -> String {
     let ottla = program::name();
     let nodes: Vec<String> =
         summary.nodes.iter().map(|node| format!("  {}", node.display())).collect();
-    let first = summary.nodes.first().map(|node| node.display().to_string()).unwrap_or_default();
+    let first = summary.nodes.first().map_or_default(|node| node.display().to_string());
     format!(
         "\
 created the files for {} nodes; give each node only its own directory:

@@ -182,7 +182,7 @@ impl AclResourceArgs {
 
 /// Returns the name of an enum value, which is the same on the command line and in JSON.
 fn value_name(value: &impl ValueEnum) -> String {
-    value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    value.to_possible_value().map_or_default(|value| value.get_name().to_owned())
 }
 
 /// Returns the principal for `NAME`, `User:NAME` or `Role:NAME`. The type may be in any case.

@@ -31,7 +31,7 @@ impl Topic {
     /// Creates the state of a topic with at least one partition, keeping the queues of the previous
     /// state, `previous`.
     pub(super) fn new(name: TopicName, partitions: u32, previous: Option<&Self>) -> Self {
-        let queues = previous.map(|previous| Arc::clone(&previous.queues)).unwrap_or_default();
+        let queues = previous.map_or_default(|previous| Arc::clone(&previous.queues));
         let sticky_counter = AtomicU32::new(rand::random_range(0..partitions.max(1)));
         Self { name, loaded_at: Instant::now(), partitions, sticky_counter, queues }
     }

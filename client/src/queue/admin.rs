@@ -160,7 +160,7 @@ impl Queue {
 
     /// Returns up to `max` dead records, at most 1,000. `from` is the `next` of the previous page.
     pub async fn dead_records(&self, from: Option<&str>, max: usize) -> Result<DeadRecords, Error> {
-        let from = from.map(|from| format!("&from={from}")).unwrap_or_default();
+        let from = from.map_or_default(|from| format!("&from={from}"));
         self.client.call(&Call::get(self.path(&format!("/dead?max={max}{from}")))).await?.json()
     }
 

@@ -100,7 +100,7 @@ impl Simulation {
                 return;
             }
             let message = panic.payload_as_str().unwrap_or("a panic without a message");
-            current.fail(message, panic.location().map(ToString::to_string).unwrap_or_default());
+            current.fail(message, panic.location().map_or_default(ToString::to_string));
         }));
         if let Some(level) = options.log {
             let log = tracing_subscriber::fmt().with_max_level(level).with_timer(SimulatedTime);
@@ -173,7 +173,7 @@ pub(crate) fn scratch_dir(pid: u32) -> PathBuf {
 
 impl CurrentRun {
     fn fail(&self, reason: &str, check: String) -> ! {
-        let timeline = self.trace.get().map(|trace| trace.timeline()).unwrap_or_default();
+        let timeline = self.trace.get().map_or_default(|trace| trace.timeline());
         self.finish(Verdict::Failed { why: reason.to_owned(), check, timeline })
     }
 

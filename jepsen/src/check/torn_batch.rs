@@ -34,7 +34,7 @@ pub(super) fn check(index: &Index) -> Findings {
         batches.sort_unstable();
     }
     for mark in index.marks.iter().filter(|mark| mark.kind == MarkKind::HighWatermark) {
-        let batches = intact.get(&mark.key).map(Vec::as_slice).unwrap_or_default();
+        let batches = intact.get(&mark.key).map_or_default(Vec::as_slice);
         let after = batches.partition_point(|(base, _, _)| *base < mark.offset);
         let candidate = after.checked_sub(1).and_then(|position| batches.get(position));
         if let Some((base, last, op)) = candidate.filter(|(_, last, _)| *last >= mark.offset) {

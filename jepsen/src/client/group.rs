@@ -207,7 +207,7 @@ impl Client {
         let is_settled = stable || self.kafka.is_none();
         Ok(GroupView {
             group: group.to_owned(),
-            generation: Some(body.generation).filter(|_| is_settled),
+            generation: is_settled.then_some(body.generation),
             stable,
             members: members
                 .map(|member| (member.member_id, self.keys_of(member.target)))

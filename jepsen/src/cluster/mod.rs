@@ -450,7 +450,7 @@ pub(crate) fn security_dir(site: &Site) -> PathBuf {
 
 /// Runs `ottla security init` to create the node certificates and the first administrator.
 fn init_security(product: &ServerUnderTest, nodes: &[Node]) -> io::Result<Security> {
-    let dir = nodes.first().map(|node| security_dir(&node.site)).unwrap_or_default();
+    let dir = nodes.first().map_or_default(|node| security_dir(&node.site));
     // Remove the certificates of an earlier run in this directory; its other files are overwritten
     // too.
     if dir.exists() {

@@ -104,7 +104,7 @@ pub fn gaps(index: &Index) -> Vec<Gap> {
     let mut gaps = Vec::new();
     let sent_at = send_times(index);
     for (key, acks) in acks(index) {
-        let sent_at = sent_at.get(&key).map(Vec::as_slice).unwrap_or_default();
+        let sent_at = sent_at.get(&key).map_or_default(Vec::as_slice);
         // A gap starts at a send, so the idle time between the load phase and the final phase does
         // not count.
         let first_send = |after: u64| {

@@ -62,7 +62,7 @@ impl Excerpt {
 }
 
 fn to_line(event: &Event) -> Line {
-    let error = event.detail.error.as_ref().map(|error| format!(" {error}")).unwrap_or_default();
+    let error = event.detail.error.as_ref().map_or_default(|error| format!(" {error}"));
     Line {
         time: event.time,
         process: event.process.to_string(),

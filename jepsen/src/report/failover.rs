@@ -33,7 +33,7 @@ pub fn failovers(index: &Index) -> Vec<Failover> {
     let mut failovers = Vec::new();
     for span in spans(index) {
         for key in span.keys {
-            let after = acks.get(key).map(Vec::as_slice).unwrap_or_default();
+            let after = acks.get(key).map_or_default(Vec::as_slice);
             let first =
                 after.iter().filter(|(sent, _)| *sent >= span.from).map(|(_, acked)| *acked).min();
             if let Some(acked) = first {

@@ -55,7 +55,7 @@ fn draw(
     let rows: BTreeMap<u32, _> = centres.zip(rows.iter().rev()).collect();
     let height = rows.keys().last().map_or(ROW_HEIGHT, |centre| centre + ROW_HEIGHT / 2);
     let y_axis = (0..height).with_key_points(rows.keys().copied().collect());
-    let y_label = |centre: &u32| rows.get(centre).map(|row| row_label(&row.0)).unwrap_or_default();
+    let y_label = |centre: &u32| rows.get(centre).map_or_default(|row| row_label(&row.0));
     svg(label, WIDTH, height + MARGINS_HEIGHT, None, |area| {
         let chart = time_chart(area, index.ended, y_axis, &y_label)?;
         let mut tooltips = draw_faults(&chart, faults)?;

@@ -24,7 +24,7 @@ fn validator() -> MessageValidator {
 }
 
 fn rejection(result: Result<(), ProtocolViolation>) -> String {
-    result.err().map(|breach| breach.0).unwrap_or_default()
+    result.err().map_or_default(|breach| breach.0)
 }
 
 #[test]

@@ -201,7 +201,7 @@ impl ProposalProgress {
 
     /// Returns the times at which the proposal reached each stage.
     pub fn timeline(&self) -> Timeline {
-        self.queued.lock().as_ref().map(Queued::timeline).unwrap_or_default()
+        self.queued.lock().as_ref().map_or_default(Queued::timeline)
     }
 
     pub(super) fn follow(&self, queued: &Queued) {

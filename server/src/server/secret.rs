@@ -199,7 +199,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     fn unsaved_text(resolved: &ResolvedClusterSecret) -> Vec<u8> {
-        resolved.unsaved.as_ref().map(|unsaved| unsaved.text.clone()).unwrap_or_default()
+        resolved.unsaved.as_ref().map_or_default(|unsaved| unsaved.text.clone())
     }
 
     #[test]

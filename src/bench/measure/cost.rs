@@ -102,7 +102,7 @@ impl ResourceSnapshot {
             .filter(|_| counts.bytes > 0)
             .map(|written| to_f64(written) / to_f64(counts.bytes));
         let flushes = self.flushes.zip(previous.flushes);
-        let pids = nodes.map(TemporaryCluster::pids).unwrap_or_default();
+        let pids = nodes.map_or_default(TemporaryCluster::pids);
         // The kernel's peak value can lag slightly behind the current values that it reports.
         let peak = |index: usize, pid| {
             let sampled =
@@ -156,7 +156,7 @@ impl Usage {
         };
         let nodes_usage = self.nodes.zip(previous.nodes);
         let megabytes = |bytes: u64| to_f64(bytes) / 1e6 / seconds;
-        let pids = nodes.map(TemporaryCluster::pids).unwrap_or_default();
+        let pids = nodes.map_or_default(TemporaryCluster::pids);
         Sample {
             second: second.as_secs_f64(),
             broker_cpu_percent: nodes_usage.map(|(now, previous)| percent(now.cpu, previous.cpu)),

@@ -191,7 +191,7 @@ fn paired_values(before: &Value, after: &Value, paths: &[&str]) -> Vec<(String, 
         for (name, after) in current {
             let position = previous.iter().position(|(other, _)| *other == name);
             let before =
-                position.map(|position| previous.swap_remove(position).1).unwrap_or_default();
+                position.map_or_default(|position| previous.swap_remove(position).1);
             pairs.push((name, before, after));
         }
         previous.sort_by(|one, other| one.0.cmp(&other.0));

@@ -133,7 +133,7 @@ impl HttpProxy {
             headers.insert(header::HOST, host);
         }
         let path = uri.path().strip_prefix('/').unwrap_or_default();
-        let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let query = uri.query().map_or_default(|query| format!("?{query}"));
         let url = format!("http://{}/{path}{query}", self.node_address(endpoint));
         self.client.request(method, url).headers(headers).body(body).send().await
     }

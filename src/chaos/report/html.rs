@@ -93,13 +93,7 @@ fn faults(report: &Report) -> Markup {
                     td.number { (clock(fault.at)) }
                     td { (escape_line(&fault.description)) }
                     td.number { (fault.affected_requests) }
-                    td.number { (fault.failover_ms.map(seconds).unwrap_or_default()) }
-                    td.number { (fault.resumed_after_ms.map(seconds).unwrap_or_default()) }
-                }
-            }
-        }
-        p.muted { "Both durations count from the start of the fault." }
-    }
+                    td.number { (fault.failover_ms.map_or_default(seconds)
 }
 
 fn output(title: &str, text: &str) -> Markup {

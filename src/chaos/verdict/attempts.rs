@@ -65,7 +65,7 @@ fn status(
     };
     let Some(producer) = record.transaction else { return (status, exchange.cause) };
     // The result holds only once the program knows that the transaction is committed.
-    let ends = ends.get(&producer).map(Vec::as_slice).unwrap_or_default();
+    let ends = ends.get(&producer).map_or_default(Vec::as_slice);
     let (_, later) = ends.split_at(ends.partition_point(|(end, _)| end.sent < exchange.sent));
     let decided =
         later.iter().find(|(end, _)| end.end == End::Answered && end.operation.error.is_none());

@@ -65,7 +65,7 @@ async fn comparable_logs(
     topic: Option<TopicName>,
     client: &Client,
 ) -> Result<Vec<String>, Failure> {
-    let query = topic.map(|topic| format!("?topic={topic}")).unwrap_or_default();
+    let query = topic.map_or_default(|topic| format!("?topic={topic}"));
     let response = client.call(&Call::get(format!("/v1/cluster/comparison{query}"))).await?;
     Ok(response.json::<ComparableLogs>()?.logs)
 }

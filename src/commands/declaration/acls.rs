@@ -49,7 +49,7 @@ impl<'a> Access<'a> {
             access.allowed.insert("*");
             return access;
         }
-        let granted = user.map(|user| user.roles.as_slice()).unwrap_or_default();
+        let granted = user.map_or_default(|user| user.roles.as_slice());
         for rule in rules.into_iter().filter(|rule| governs_alter(rule, name, granted)) {
             let hosts =
                 if rule.permission == "allow" { &mut access.allowed } else { &mut access.denied };

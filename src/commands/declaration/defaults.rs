@@ -37,7 +37,7 @@ impl TopicDefaults {
         let config = value(SETTINGS).and_then(|text| check_live(SETTINGS, Some(text)).ok());
         Self {
             partitions: value(PARTITIONS).and_then(|text| text.parse().ok()),
-            settings: config.map(|it| canonical(&it.new_topic_settings.0)).unwrap_or_default(),
+            settings: config.map_or_default(|it| canonical(&it.new_topic_settings.0)),
         }
     }
 

@@ -17,7 +17,7 @@ const USED_PERCENT_MAX: u64 = 90;
 pub(super) fn check_machine() -> Finding {
     let limit = MemoryLimit::of_system();
     let free = process::available_memory().filter(|_| limit.source == LimitSource::Machine);
-    let detail = free.map(|free| format!(", of which {} are free", Size(free))).unwrap_or_default();
+    let detail = free.map_or_default(|free| format!(", of which {} are free", Size(free)));
     let finding = Finding::new("memory", format!("the limit is {limit}{detail}"));
     if limit.bytes < MemoryLimit::BYTES_MIN {
         let advice = format!("a node needs at least {} MiB", MemoryLimit::BYTES_MIN >> 20);

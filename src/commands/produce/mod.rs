@@ -295,7 +295,7 @@ impl ProduceRunState {
         if !self.has_records {
             return failure;
         }
-        let remedy = failure.hint.as_ref().map(|hint| format!("{hint}; ")).unwrap_or_default();
+        let remedy = failure.hint.as_ref().map_or_default(|hint| format!("{hint}; "));
         failure.hint(format!("{remedy}all earlier {}s were sent, and no later ones", unit.noun()))
     }
 }

@@ -116,7 +116,7 @@ impl Registry {
         id: i32,
         subject: Option<&str>,
     ) -> Result<RegisteredSchema, Failure> {
-        let query = subject.map(|it| format!("?subject={}", segment(it))).unwrap_or_default();
+        let query = subject.map_or_default(|it| format!("?subject={}", segment(it)));
         Ok(RegisteredSchema { id, ..self.get(format!("/schemas/ids/{id}{query}")).await? })
     }
 }

@@ -61,8 +61,7 @@ impl World {
             assert!(status.is_success() || status == 404, "deleting {topic}: {body}");
         }
         let flag = until
-            .map(|until| format!("--until {}", protocol::timestamp::to_text(until)))
-            .unwrap_or_default();
+            .map_or_default(|until| format!("--until {}", protocol::timestamp::to_text(until)));
         let restore = format!("backup restore {} {flag}", dir.path().display());
         let output = target.run(&restore).await;
         if output.code != 0 {

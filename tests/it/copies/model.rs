@@ -445,7 +445,7 @@ fn assert_unchanged(before: Option<&Topic>, after: Option<&Topic>, name: &str) {
 /// `is_kept` tells whether the command has reported that it leaves a group behind the source.
 fn assert_equal(original: &Topic, before: Option<&Topic>, copy: &Topic, name: &str, is_kept: bool) {
     let mut expected = original.content();
-    let mut groups = before.map(|it| it.groups.clone()).unwrap_or_default();
+    let mut groups = before.map_or_default(|it| it.groups.clone());
     // An older backup does not bring back what the copy has already trimmed.
     for (partition, old) in expected.1.iter_mut().zip(before.iter().flat_map(|it| it.content().1)) {
         partition.start = partition.start.max(old.start);

@@ -181,7 +181,7 @@ impl<'a> HttpMember<'a> {
 
     fn confirmation(&self) -> String {
         let number = self.delivery.as_ref().map(|it| it.load(Ordering::Relaxed));
-        number.map(|it| format!("delivery={it}")).unwrap_or_default()
+        number.map_or_default(|it| format!("delivery={it}"))
     }
 
     /// Polls through `node` on a new connection, and returns the record values, or `None` if the

@@ -54,7 +54,7 @@ struct ReportingService {
 impl ReportingService {
     async fn execute(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let uri = request.uri();
-        let port = uri.port().map(|port| format!(":{port}")).unwrap_or_default();
+        let port = uri.port().map_or_default(|port| format!(":{port}"));
         let address = format!("{}{port}", uri.host().unwrap_or_default());
         self.first.call_once(|| self.set_cause(&format!("{address} has not responded yet")));
         let result = self.inner.execute(request).await;

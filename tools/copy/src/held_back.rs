@@ -33,7 +33,7 @@ pub async fn in_topics<'a>(
     let call = Call::get(format!("/v1/held-back{query}"));
     let response = client.send(&call, Instant::now() + LOOKUP_TIMEOUT).await;
     let listed = response.and_then(|response| response.json::<HeldPartitions>());
-    let mut held = listed.map(|it| it.partitions).unwrap_or_default();
+    let mut held = listed.map_or_default(|it| it.partitions);
     held.retain(|it| topics.contains(it.topic.as_str()));
     held
 }

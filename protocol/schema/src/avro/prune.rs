@@ -90,7 +90,7 @@ impl Pruner {
     }
 
     fn prune_field(&mut self, mut field: Value, depth: usize) -> Result<Value, Error> {
-        let mut take = |key: &str| field.get_mut(key).map(Value::take).unwrap_or_default();
+        let mut take = |key: &str| field.get_mut(key).map_or_default(Value::take);
         let name = name(take("name"), escape)?;
         let schema = self.prune(take("type"), depth + 1)?;
         let position = field.get("default").map(|default| {

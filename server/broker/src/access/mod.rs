@@ -307,7 +307,7 @@ impl Access {
         }
         let table = self.table();
         let user = self.logins.check(&table, name, password, host).await?;
-        let password = table.user(&user).map(|user| user.password.clone()).unwrap_or_default();
+        let password = table.user(&user).map_or_default(|user| user.password.clone());
         Ok(Identity { user, proof: Credential::Password(password) })
     }
 

@@ -299,7 +299,7 @@ impl Cluster {
         let view = |broker: &Registration| BrokerView {
             id: broker.id.0,
             http: broker.http.clone(),
-            kafka: image.listeners_of(broker.id).map(listeners::configured).unwrap_or_default(),
+            kafka: image.listeners_of(broker.id).map_or_default(listeners::configured),
             peer: broker.peer.clone(),
             rack: broker.rack.clone(),
             alive: self.is_alive(broker.id),

@@ -123,7 +123,7 @@ impl Copies {
         let status = |sessions: MutexGuard<'_, Sessions>| {
             sessions.mirrors(&self.router.image(), Instant::now())
         };
-        self.sessions().map(status).unwrap_or_default()
+        self.sessions().map_or_default(status)
     }
 
     /// Checks that a client may append to a topic. `name` names the partition in errors.

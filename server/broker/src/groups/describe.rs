@@ -49,7 +49,7 @@ impl GroupListingRow {
     pub(super) fn new(name: &GroupName, current: &CurrentGroup) -> Self {
         let (state, members, generation, assignor) = match current {
             CurrentGroup::Native(group) => {
-                let assignor = group.basis().map(|basis| basis.assignor).unwrap_or_default();
+                let assignor = group.basis().map_or_default(|basis| basis.assignor);
                 (group.state(), group.members().len(), group.generation(), assignor.name())
             }
             CurrentGroup::Classic { state, group } => {

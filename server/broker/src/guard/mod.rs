@@ -231,7 +231,7 @@ impl Guard {
             .collect();
         let queues = stream::iter(queues).map(|queue| async move {
             let view = timeout_at(deadline, self.queues.describe(&queue)).await;
-            let rows = view.map(|view| view.partitions).unwrap_or_default().into_iter();
+            let rows = view.map_or_default(|view| view.partitions).into_iter();
             let rows = rows.map(|row| ((row.topic.clone(), row.partition), row));
             (queue.name.clone(), rows.collect::<BTreeMap<_, _>>())
         });

@@ -81,7 +81,7 @@ impl Letter {
         let causes = self.cause_headers(has_origin);
         headers.extend(causes.iter().map(|(name, value)| (name.as_str(), Some(value.as_bytes()))));
 
-        let (key, value) = decoded.map(|it| (it.key, it.value)).unwrap_or_default();
+        let (key, value) = decoded.map_or_default(|it| (it.key, it.value));
         let mut batch = BatchBuilder::default();
         batch.push(self.timestamp, key, value, headers.iter().copied());
         if batch.len_bytes() > DECOMPRESSED_BATCH_BYTES_MAX {

@@ -108,17 +108,16 @@ fn healing() {
             (own.ranges("hole").map(hole).collect(), facts.own.tail);
         let nodes =
             |word| (2..).map(NodeId).zip(peers).filter(move |it| it.1.has(word)).map(|it| it.0);
-        facts.holders =
-            Some(nodes("silent").chain(nodes("holds")).collect()).filter(|_| !own.has("new"));
+        facts.holders = (!own.has("new")).then(|| nodes("silent").chain(nodes("holds")).collect());
         for (node, peer) in (2..).map(NodeId).zip(peers) {
             let running = (!peer.has("stopped")).then(|| Running {
-                voters: Some(peers.len() + 1).filter(|_| !peer.has("learner")),
+                voters: (!peer.has("learner")).then_some(peers.len() + 1),
                 leads_in: peer.number("leads").map(Term::new),
                 floor: peer.position("floor"),
                 has_accepted_loss: peer.has("discarded"),
             });
             let report = Report { outline: peer.outline(), running };
-            facts.reports.push((node, Some(report).filter(|_| !peer.has("silent"))));
+            facts.reports.push((node, (!peer.has("silent")).then_some(report)));
         }
         let step = plan(&facts);
         assert_eq!(check_invariants(&facts, &step), Ok(()));

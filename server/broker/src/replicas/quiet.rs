@@ -133,7 +133,7 @@ impl Replicas {
             let deadline = Instant::now() + wait + CONFIRM_TIMEOUT;
             Box::pin(self.router.route(self, &target, call, deadline)).await.ok()
         };
-        let mut ends = ends.await.map(|ends| ends.0).unwrap_or_default().into_iter();
+        let mut ends = ends.await.map_or_default(|ends| ends.0).into_iter();
         let with_read = |shared: SharedFetch| {
             (shared, ends.next().flatten().map(|ends| PartitionRead::empty(shared.offset, ends)))
         };

@@ -136,7 +136,7 @@ impl Replicas {
         let log = LogIdentity::of(&self.router.image());
         let published = self.schema_log.published.borrow();
         let replay = published.replay.as_ref().filter(|replay| Some(replay.log) == log);
-        replay.map(|replay| replay.catalog.clone()).unwrap_or_default()
+        replay.map_or_default(|replay| replay.catalog.clone())
     }
 
     /// Returns a catalog with every change that was acknowledged before the call, and the state of

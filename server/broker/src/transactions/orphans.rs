@@ -35,7 +35,7 @@ impl Transactions {
     /// broker.
     pub(crate) async fn sweep(self: Arc<Self>) {
         let mut previous = Open::new();
-        for sweep in 1_u64.. {
+        for sweep in 1..=u64::MAX {
             sleep(SWEEP_INTERVAL).await;
             let open = self.open_here();
             let old: Vec<_> =

@@ -57,7 +57,7 @@ impl MemoryPool {
     /// Takes `bytes` if they are free.
     pub(super) fn try_take(&self, bytes: usize) -> bool {
         let add = |used: usize| used.checked_add(bytes).filter(|used| *used <= self.limit());
-        self.0.used.fetch_update(Ordering::SeqCst, Ordering::SeqCst, add).is_ok()
+        self.0.used.try_update(Ordering::SeqCst, Ordering::SeqCst, add).is_ok()
     }
 
     /// Takes `bytes` even if they are not free.

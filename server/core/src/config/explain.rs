@@ -52,7 +52,7 @@ pub fn explain(name: &str) -> Option<ExplainedSetting> {
     let bounds = EXTREMES.iter().filter(|_| takes_value).filter_map(bound_error).collect();
     Some(ExplainedSetting {
         name: name.to_owned(),
-        documentation: flag.get_help().map(ToString::to_string).unwrap_or_default(),
+        documentation: flag.get_help().map_or_default(ToString::to_string),
         default: default.map(|value| value.to_string_lossy().into_owned()),
         bounds,
         is_live: LIVE.contains(&name),

@@ -183,9 +183,8 @@ pub fn check_live(name: &str, value: Option<&str>) -> Result<Config, ConfigError
             format!("{name} is a per-node setting: change the node's flag or file, and restart it")
         } else {
             let suggestion = nearest(name, LIVE.iter().copied().chain([share_defaults::NAME]));
-            let suggestion = suggestion
-                .map(|suggestion| format!("; did you mean {suggestion}?"))
-                .unwrap_or_default();
+            let suggestion =
+                suggestion.map_or_default(|suggestion| format!("; did you mean {suggestion}?"));
             format!("there is no setting {name}{suggestion}")
         };
         return Err(ConfigError(message));

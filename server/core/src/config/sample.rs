@@ -11,7 +11,7 @@ pub fn sample() -> String {
         .to_owned();
     for flag in flags().get_arguments() {
         let (Some(name), false) = (flag.get_long(), flag.is_hide_set()) else { continue };
-        let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
+        let help = flag.get_help().map_or_default(ToString::to_string);
         let default = flag.get_default_values().first().map(|it| it.to_string_lossy().into_owned());
         let is_bare = |value: &str| value.parse::<u64>().is_ok() || value == "false";
         let value = match default {

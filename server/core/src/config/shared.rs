@@ -20,7 +20,7 @@ impl Config {
         let settings = [
             ("allow-plaintext", self.allow_plaintext.to_string()),
             ("audit-file", presence(self.audit_file.is_some())),
-            ("audit-topic", self.audit_topic.as_ref().map(ToString::to_string).unwrap_or_default()),
+            ("audit-topic", self.audit_topic.as_ref().map_or_default(ToString::to_string)),
             ("auto-create-topics", self.auto_create_topics.to_string()),
             ("balance-every-ms", ms(self.balance_every)),
             ("certificate-names", self.certificate_names.clone()),

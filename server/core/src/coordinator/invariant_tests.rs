@@ -126,7 +126,7 @@ impl GroupSimulation {
     }
 
     fn group(&self) -> Arc<Group> {
-        self.groups.group(&group("g")).map(Arc::clone).unwrap_or_default()
+        self.groups.group(&group("g")).map_or_default(Arc::clone)
     }
 
     /// Applies a command on both replicas and checks that a rejected command changes nothing.

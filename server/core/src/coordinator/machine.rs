@@ -293,7 +293,7 @@ impl GroupsReader {
 
     /// Returns the last stored state of a classic group, or an empty state if the group is unknown.
     pub fn classic(&self, name: &GroupName) -> Arc<ClassicGroup> {
-        self.with_groups(|groups| groups.classic(name).map(Arc::clone).unwrap_or_default())
+        self.with_groups(|groups| groups.classic(name).map_or_default(Arc::clone))
     }
 
     /// Applies a command locally without replicating it, for the planted bug

@@ -326,7 +326,7 @@ impl<K: ArchivedKey> KeyArchive<K> {
                 let found = log.entries(index..index.next(), usize::MAX)?;
                 let command = found.first().filter(|it| it.header.kind == EntryKind::Command);
                 let command = command.and_then(|it| K::decode(&it.payload));
-                Ok(command.map(ArchiveCommand::into_keys).unwrap_or_default())
+                Ok(command.map_or_default(ArchiveCommand::into_keys))
             };
             let keys =
                 blocking(read).await.unwrap_or_else(|error| Err(std::io::Error::from(error)));

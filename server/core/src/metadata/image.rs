@@ -671,8 +671,7 @@ impl Image {
     /// Removes a broker, keeping only its id and disk id in the list of removed brokers.
     pub(super) fn mark_removed(&mut self, broker: NodeId) {
         let registration = self.brokers.remove(&broker);
-        self.removed
-            .insert(broker, registration.map(|registration| registration.disk).unwrap_or_default());
+        self.removed.insert(broker, registration.map_or_default(|registration| registration.disk));
         self.versions.remove(&broker);
         self.listeners.remove(&broker);
         self.states.remove(&broker);

@@ -256,7 +256,7 @@ impl ProducerStateManager {
         let inner = self.lock();
         let id = ProducerId::new(batch.producer_id);
         let id = id.filter(|id| inner.table.is_run_due(*id, inner.pending.len()));
-        id.map(|id| inner.table.next_run(id)).unwrap_or_default()
+        id.map_or_default(|id| inner.table.next_run(id))
     }
 
     /// Applies a committed command of the archive.

@@ -153,7 +153,7 @@ pub(super) fn leaf_expiry() -> i64 {
 
 /// Returns the UTC date `after` from today, as year, month and day.
 pub(super) fn date_after(after: Span) -> (i32, u8, u8) {
-    let day = Timestamp::now().to_zoned(TimeZone::UTC).date().saturating_add(after);
+    let day = Timestamp::now().to_zoned_datetime(TimeZone::UTC).date().saturating_add(after);
     (day.year().into(), day.month().unsigned_abs(), day.day().unsigned_abs())
 }
 

@@ -38,7 +38,7 @@ impl Drop for TimedProposal {
         if !self.is_recorded {
             return;
         }
-        let timeline = self.queued.as_ref().map(Queued::timeline).unwrap_or_default();
+        let timeline = self.queued.as_ref().map_or_default(Queued::timeline);
         let (mut started, ended) = (self.proposed_at, Instant::now());
         // A held proposal waits for whatever delays the round ahead of it.
         if let Some(ahead) = self.queued.as_ref().and_then(Queued::timeline_ahead) {

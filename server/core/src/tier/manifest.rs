@@ -221,6 +221,7 @@ mod tests {
         let files = ["d/10.1.1.manifest", "d/9.7.2.manifest", "d/3.8.abandoned", "d/11.1.1.saved"];
         let listing = ManifestListing::of(files);
         let revisions: Vec<u64> = listing.names.iter().map(|it| it.revision).collect();
-        assert_eq!((revisions, listing.abandoned), (vec![9, 10], vec![3..=8]));
+        assert_eq!(revisions, [9, 10]);
+        assert_eq!(listing.abandoned, [RangeInclusive::new(3, 8)]);
     }
 }

@@ -50,7 +50,7 @@ impl EventSource {
         }
         let retry_ms = error.retry_after.unwrap_or_default().max(RETRY_MIN).as_millis();
         // An event without an id would reset the client's position.
-        let id = self.last_event_id.as_ref().map(|id| format!("id: {id}\n")).unwrap_or_default();
+        let id = self.last_event_id.as_ref().map_or_default(|id| format!("id: {id}\n"));
         let chunks =
             [format!("retry: {retry_ms}\n{id}").into(), Framing::Events.error_chunk(error)];
         Some(Framing::Events.response(stream::iter(chunks.map(Ok))))

@@ -93,9 +93,9 @@ impl RequestMeasurement {
             name: format!("{} {route}", self.method),
             request: format!("{} {}", self.method, self.uri.path()),
             status: self.status.as_ref().map(StatusCode::as_u16),
-            client: self.user_agent.as_ref().map(text).unwrap_or_default(),
+            client: self.user_agent.as_ref().map_or_default(text),
             address: self.address,
-            user: self.user.as_ref().map(ToString::to_string).unwrap_or_default(),
+            user: self.user.as_ref().map_or_default(ToString::to_string),
         }
     }
 }

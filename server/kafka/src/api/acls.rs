@@ -273,7 +273,7 @@ pub(crate) async fn alter_users(
             })?;
             let access = client.broker().access();
             let existing = access.table().user(&user).cloned();
-            let mut password = existing.map(|user| user.password).unwrap_or_default();
+            let mut password = existing.map_or_default(|user| user.password);
             let verifier = match credential {
                 Some((iterations, salt, salted)) => {
                     let iterations_max = i32::try_from(ITERATIONS_MAX).unwrap_or(i32::MAX);

@@ -97,7 +97,7 @@ fn authorize_topics(
     changes: &SettingChanges,
 ) -> Result<(), TopicRequestError> {
     let queue = image.queue(name).ok();
-    let current = queue.map(|queue| Arc::clone(&queue.settings)).unwrap_or_default();
+    let current = queue.map_or_default(|queue| Arc::clone(&queue.settings));
     let target = current.with(changes).map_err(|error| admin_error(&error))?.dead_letter_topic;
     let mut sources =
         queue.into_iter().flat_map(|it| it.topics.keys()).filter_map(|id| image.topic_of(*id));

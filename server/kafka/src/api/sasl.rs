@@ -280,7 +280,7 @@ fn begin_scram(
     let first = FirstMessage::read(message)?;
     let table = access.table();
     let user = UserName::new(&first.name).ok().and_then(|name| table.user(&name));
-    let password = user.map(|user| user.password.clone()).unwrap_or_default();
+    let password = user.map_or_default(|user| user.password.clone());
     let verifier = password.verifier(mechanism).cloned();
     let verifier = verifier.unwrap_or_else(|| access.verifier(mechanism, &first.name));
     Some((Exchange::begin(mechanism, first, verifier), password))

@@ -80,7 +80,7 @@ pub(super) fn of_data(data: &Path) -> Option<PathBuf> {
 /// Returns the sockets of this user's demos, or only of those whose first node has `first_http`.
 pub(super) fn list(first_http: Option<&str>) -> Vec<PathBuf> {
     let directory = directory();
-    let prefix = first_http.map(prefix).unwrap_or_default();
+    let prefix = first_http.map_or_default(prefix);
     let entries = fs::read_dir(&directory).ok().filter(|_| is_private(&directory));
     let entries = entries.into_iter().flatten().flatten();
     entries

@@ -73,7 +73,7 @@ impl Pod {
                     self.leave(server).await
                 }
                 Step::Hold => format!("a cluster needs {FOUNDERS} pods; scale up again, or to 0"),
-                Step::Retry => size.as_ref().err().map(ApiError::to_string).unwrap_or_default(),
+                Step::Retry => size.as_ref().err().map_or_default(ApiError::to_string),
             };
             if progress != logged {
                 tracing::warn!("this pod may not return, so it keeps serving: {progress}");

@@ -12,7 +12,7 @@ fn syntax(argument: &Arg) -> String {
         _ => argument.get_id().as_str().to_uppercase(),
     };
     let Some(long) = argument.get_long() else { return code(&value) };
-    let short = argument.get_short().map(|short| format!("-{short}, ")).unwrap_or_default();
+    let short = argument.get_short().map_or_default(|short| format!("-{short}, "));
     let value = if argument.get_action().takes_values() { value } else { String::new() };
     code(format!("{short}--{long} {value}").trim_end())
 }
@@ -29,7 +29,7 @@ fn env_var(argument: &Arg) -> String {
 /// Returns the help text of an argument, followed by its possible values.
 fn description(argument: &Arg) -> String {
     let help = argument.get_long_help().or(argument.get_help());
-    let help = help.map(ToString::to_string).unwrap_or_default();
+    let help = help.map_or_default(ToString::to_string);
     let values = argument.get_possible_values();
     let values: Vec<String> =
         values.iter().filter(|it| !it.is_hide_set()).map(|it| code(it.get_name())).collect();
@@ -57,7 +57,7 @@ fn subcommands(parent: &Command, prefix: &str, sections: &mut Vec<String>) {
         let name = format!("{prefix} {}", command.get_name());
         sections.push(format!("{} {name}", "#".repeat(name.split(' ').count())));
         let about = command.get_long_about().or(command.get_about());
-        sections.push(escape(&about.map(ToString::to_string).unwrap_or_default()));
+        sections.push(escape(&about.map_or_default(ToString::to_string)));
         sections.push(match name.as_str() {
             "ottla server" => "Its flags are the [node settings](node-settings.md).".to_owned(),
             _ => arguments(command),

@@ -102,7 +102,7 @@ fn schema(name: &str, schema: &Value) -> Vec<String> {
     vec![
         format!("### {name}"),
         escape(text_or_empty(&schema["description"])),
-        kind.map(|kind| format!("Type: {kind}")).unwrap_or_default(),
+        kind.map_or_default(|kind| format!("Type: {kind}")),
         table(["field", "type", "required", "description"], fields),
     ]
 }

@@ -4,6 +4,7 @@
 //! does not depend on the fields that a reader knows, and releases that ignore it can still read
 //! the manifest.
 
+use data_encoding::HEXLOWER;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -64,7 +65,7 @@ pub(super) fn check(manifest: &[u8]) -> Result<(), Damage> {
 }
 
 fn header(body: &[u8]) -> String {
-    format!("{CHECKSUM_START}{:x}\",\n", Sha256::digest(body))
+    format!("{CHECKSUM_START}{}\",\n", HEXLOWER.encode(&Sha256::digest(body)))
 }
 
 #[cfg(test)]

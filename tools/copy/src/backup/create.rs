@@ -306,7 +306,7 @@ impl<'a> Backup<'a> {
                 continue;
             }
             let saved =
-                previous.remove(&topic.id).map(|topic| topic.partitions).unwrap_or_default();
+                previous.remove(&topic.id).map_or_default(|topic| topic.partitions);
             let jobs = partition_jobs(cluster, &topic, moment.as_ref(), saved, may_lack_schemas);
             backup.topics.insert(topic.name.to_string(), (topic.id, jobs));
         }

@@ -7,6 +7,7 @@
 use super::snapshot::SavedFile;
 use crate::transfer::batch::{self, span};
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use protocol::batch::RecordBatch;
 use sha2::{Digest, Sha256};
 
@@ -33,7 +34,7 @@ pub(super) fn join(files: Vec<(SavedFile, Bytes)>) -> Option<Vec<RecordBatch>> {
     let next = files.last()?.0.next;
     let mut batches = Vec::new();
     for (file, content) in files {
-        if format!("{:x}", Sha256::digest(&content)) != file.sha256 {
+        if HEXLOWER.encode(&Sha256::digest(&content)) != file.sha256 {
             return None;
         }
         batches.extend(RecordBatch::split_stored(content).ok()?);
@@ -75,7 +76,7 @@ mod tests {
         let file = |offset: u8| {
             let batch = RecordBatch::build(&[Record::default()], Compression::None);
             let content = batch.with_base_offset(offset.into()).into_bytes();
-            let sha256 = format!("{:x}", Sha256::digest(&content));
+            let sha256 = HEXLOWER.encode(&Sha256::digest(&content));
             (SavedFile::new(offset.into(), u64::from(offset) + 1, 0, sha256), content)
         };
         assert_eq!(join(vec![file(0), file(1)]).map(|batches| batches.len()), Some(2));

@@ -10,6 +10,7 @@ use crate::transfer::remote::UNKNOWN_COMPACTION;
 use crate::transfer::schemas::NamedSchemas;
 use crate::transfer::source::{SourceTopic, parse_topic_name};
 use bucket::{Listing, Storage};
+use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
 use protocol::api::{PartitionEnds, PartitionHistory, TransactionHistory};
 use protocol::batch::{BatchError, Compression, RecordBatch};
@@ -251,7 +252,7 @@ impl<'a> SavedLog<'a> {
         let read = blocking(move || (Sha256::digest(&bytes), RecordBatch::split_stored(bytes)));
         let (digest, batches) =
             read.await.map_err(|error| Error::new(ErrorKind::Other, error.to_string()))?;
-        if format!("{digest:x}") != file.sha256 {
+        if HEXLOWER.encode(&digest) != file.sha256 {
             return Err(self.corruption_failure(file, "checksum mismatch"));
         }
         let batches = batches.map_err(|error| self.corruption_failure(file, &error.to_string()))?;

@@ -655,7 +655,7 @@ impl<'a> Restore<'a> {
             return Ok(offset_topics);
         };
         conflict.message.push_str("\nnothing was changed");
-        let remedy = conflict.hint.take().map(|hint| format!("{hint}; ")).unwrap_or_default();
+        let remedy = conflict.hint.take().map_or_default(|hint| format!("{hint}; "));
         Err(conflict.hint(format!("{remedy}use --topic to restore only the other topics")))
     }
 

@@ -442,7 +442,7 @@ mod tests {
             for number in 0..count {
                 problems.add(Error::new(ErrorKind::Corrupt, number.to_string()));
             }
-            let message = problems.into_failure().map(|it| it.message).unwrap_or_default();
+            let message = problems.into_failure().map_or_default(|it| it.message);
             assert_eq!((message.lines().count(), message.lines().last()), (lines, last));
         }
     }

@@ -19,6 +19,7 @@ use crate::transfer::remote::UNKNOWN_COMPACTION;
 use crate::transfer::schemas;
 use bucket::{Listing, Storage};
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use futures::{TryStreamExt, stream};
 use parking_lot::Mutex;
 use planted::planted;
@@ -325,7 +326,7 @@ impl<'a> BackupWriter<'a> {
             return false;
         }
         let Ok(content) = self.storage.read(&path).await else { return false };
-        let digest = blocking(move || format!("{:x}", Sha256::digest(&content))).await;
+        let digest = blocking(move || HEXLOWER.encode(&Sha256::digest(&content))).await;
         let is_intact = digest.is_ok_and(|digest| digest == file.sha256);
         let warning =
             format!("{}/{path} is damaged; saving its records again", self.storage.name());
@@ -387,7 +388,7 @@ impl<'a> BackupWriter<'a> {
         let chunks: Vec<Bytes> = batches.into_iter().map(RecordBatch::into_bytes).collect();
         let hashed = blocking(move || {
             let digest = chunks.iter().fold(Sha256::new(), Digest::chain_update).finalize();
-            (format!("{digest:x}"), chunks)
+            (HEXLOWER.encode(&digest), chunks)
         });
         let storage_error =
             |error: String| PartitionSaveError::Storage(Error::new(ErrorKind::Other, error));

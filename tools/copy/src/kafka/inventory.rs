@@ -75,7 +75,7 @@ impl KafkaCluster {
 
     /// Returns the warnings about the settings of a topic that do not carry over.
     pub(crate) fn setting_warnings(&self, topic: Uuid) -> Vec<String> {
-        self.translated(topic).map(|it| it.warnings).unwrap_or_default()
+        self.translated(topic).map_or_default(|it| it.warnings)
     }
 
     fn translated(&self, topic: Uuid) -> Option<Translated> {

@@ -6,7 +6,6 @@ use crate::held_back;
 use client::Client;
 use protocol::{PartitionId, TopicName};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -18,9 +17,9 @@ type Lagging = BTreeMap<u32, Range<u64>>;
 
 /// Keeps the counts of the lagging topics current. A topic that cannot be counted keeps its last
 /// count.
-pub(super) async fn follow_backlogs(mirror: &Mirror<'_>) -> Infallible {
+pub(super) async fn follow_backlogs(mirror: &Mirror<'_>) -> ! {
     // Kafka cannot count records, so its lag stays a number of offsets.
-    let Some(source) = mirror.source.ottla() else { return std::future::pending().await };
+    let Some(source) = mirror.source.ottla() else { std::future::pending::<!>().await };
     loop {
         sleep(COUNT_INTERVAL).await;
         let names: Vec<String> = mirror.progress().topics.keys().cloned().collect();

@@ -2,7 +2,6 @@
 
 use super::engine::Mirror;
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -13,7 +12,7 @@ const NOTE_INTERVAL: Duration = Duration::from_secs(30);
 const SAMPLES_MAX: usize = 120;
 
 /// Shows the progress until it is dropped.
-pub(super) async fn show_progress(mirror: &Mirror<'_>, activity: &str) -> Infallible {
+pub(super) async fn show_progress(mirror: &Mirror<'_>, activity: &str) -> ! {
     let display = mirror.reporter.progress(activity);
     let mut estimate = Estimate::default();
     let mut noted_at = Instant::now();

@@ -30,7 +30,6 @@ use futures::{StreamExt, stream};
 use protocol::api::{CopyState, InventoryTopic, RoundState};
 use server_core::fan_out::join_all;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -173,7 +172,7 @@ fn report_topic(mirror: &Mirror<'_>, name: &str, partition: Option<usize>, failu
     let previous = mirror.progress().topic(name).errors.insert(partition, failure.message.clone());
     if previous.as_ref() != Some(&failure.message) {
         let hint = failure.hint.as_ref().filter(|_| failure.kind == ErrorKind::Conflict);
-        let hint = hint.map(|hint| format!(" ({hint})")).unwrap_or_default();
+        let hint = hint.map_or_default(|hint| format!(" ({hint})"));
         mirror
             .reporter
             .warn(&format!("topic {name} is not being copied: {}{hint}", failure.message));
@@ -197,7 +196,7 @@ async fn follow_topics(mirror: &Mirror<'_>, first: Vec<InventoryTopic>) {
     loop {
         tokio::select! {
             Some(topics) = polls.next() => {
-                for (name, observed) in topics.map(|it| publish(&mut senders, it)).unwrap_or_default() {
+                for (name, observed) in topics.map_or_default(|it| publish(&mut senders, it)) {
                     tasks.push(Box::pin(follow_topic(mirror, name, observed)));
                 }
             }
@@ -397,7 +396,7 @@ async fn follow_partition(
     }
 }
 
-async fn follow_offsets(mirror: &Mirror<'_>) -> Infallible {
+async fn follow_offsets(mirror: &Mirror<'_>) -> ! {
     let mut target: Option<(Instant, Offsets)> = None;
     let mut hidden: u64 = 0;
     let mut follower = OffsetFollower::default();
@@ -437,7 +436,7 @@ async fn follow_offsets(mirror: &Mirror<'_>) -> Infallible {
     }
 }
 
-async fn follow_queues(mirror: &Mirror<'_>) -> Infallible {
+async fn follow_queues(mirror: &Mirror<'_>) -> ! {
     let mut follower = QueueFollower::default();
     let mut start = Instant::now();
     mirror.progress().queues_synced = Some(start);
@@ -450,7 +449,7 @@ async fn follow_queues(mirror: &Mirror<'_>) -> Infallible {
 }
 
 /// Polls the target for external changes, and syncs the cluster-wide state selected by `--include`.
-async fn follow_target(mirror: &Mirror<'_>) -> Infallible {
+async fn follow_target(mirror: &Mirror<'_>) -> ! {
     let mut previous = ClusterWideState::default();
     let mut printed = Vec::new();
     loop {
@@ -487,7 +486,7 @@ async fn follow_target(mirror: &Mirror<'_>) -> Infallible {
 
 /// Discovers brokers that have joined either cluster. Every poll of a Kafka source does so by
 /// itself.
-async fn discover_brokers(mirror: &Mirror<'_>) -> Infallible {
+async fn discover_brokers(mirror: &Mirror<'_>) -> ! {
     loop {
         sleep(DISCOVERY_INTERVAL).await;
         let clusters = mirror.source.ottla().into_iter().chain([mirror.session.target()]);

@@ -525,7 +525,7 @@ async fn lag_failure(
 }
 
 fn open_transaction_failure(topic: &str, partition: u32, offset: u64, id: Option<&str>) -> Error {
-    let id = id.map(|id| format!(" (transactional id {id:?})")).unwrap_or_default();
+    let id = id.map_or_default(|id| format!(" (transactional id {id:?})"));
     let message =
         format!("{topic}-{partition} has an open transaction at offset {offset} in the source{id}");
     Error::new(ErrorKind::Conflict, message)

@@ -209,7 +209,7 @@ impl ClusterWideStatePlan {
         removals.retain_by_name(removable, true);
         if let Some(user) = &target.user {
             let roles =
-                current.users.get(user).map(|user| user.roles.as_slice()).unwrap_or_default();
+                current.users.get(user).map_or_default(|user| user.roles.as_slice());
             let own_principals: Vec<String> = roles
                 .iter()
                 .map(|role| format!("Role:{role}"))

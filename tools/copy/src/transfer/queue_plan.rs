@@ -155,7 +155,7 @@ impl QueuePlanner {
             overrides: self.plan_settings(name, source, current, plan),
             ..QueueSpec::default()
         };
-        let mut topics = current.map(|view| view.summary.topics.clone()).unwrap_or_default();
+        let mut topics = current.map_or_default(|view| view.summary.topics.clone());
         let rows = current.into_iter().flat_map(|view| &view.partitions);
         let rows: BTreeMap<_, _> = rows.map(|row| ((&row.topic, row.partition), row)).collect();
         let has_unavailable = current.is_some_and(|view| view.summary.unavailable_partitions > 0);
@@ -282,7 +282,7 @@ impl QueuePlanner {
         current: Option<&QueueView>,
         plan: &mut QueuePlan,
     ) -> SettingChanges {
-        let overrides = current.map(|view| view.overrides.clone()).unwrap_or_default();
+        let overrides = current.map_or_default(|view| view.overrides.clone());
         let mut changes = setting_changes(&overrides, &source.config);
         let is_restore = matches!(self.mode, QueueCopyMode::Restore | QueueCopyMode::Rewind);
         if current.is_some() && is_restore && !changes.is_empty() {

@@ -150,7 +150,7 @@ fn jwt_lifetime(token: &str) -> Option<u64> {
 
 fn refusal(status: StatusCode, body: &Value) -> Error {
     let code = body.get("error").and_then(Value::as_str).filter(|code| ERROR_CODES.contains(code));
-    let code = code.map(|code| format!(" ({code})")).unwrap_or_default();
+    let code = code.map_or_default(|code| format!(" ({code})"));
     let message = format!("the endpoint responded with {status}{code}");
     match status.as_u16() {
         400 | 401 | 403 => Error::new(ErrorKind::Authentication, message)

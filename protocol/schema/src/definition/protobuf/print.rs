@@ -222,7 +222,7 @@ impl Printer {
 
     fn extensions(&mut self, fields: &[FieldDescriptorProto], scope: &str) -> Result<(), Error> {
         for fields in fields.chunk_by(|left, right| left.extendee == right.extendee) {
-            let extendee = fields.first().map(FieldDescriptorProto::extendee).unwrap_or_default();
+            let extendee = fields.first().map_or_default(FieldDescriptorProto::extendee);
             self.block(format_args!("extend {extendee}"), |printer| {
                 fields.iter().try_for_each(|field| printer.field(field, None, scope))
             })?;

@@ -79,7 +79,7 @@ mod tests {
             };
             let replies: Vec<Reply> = (1..).map(member).zip(digests.bytes().map(digest)).collect();
             let found = difference(Subject::State, &replies, &(1..=voters).map(member).collect());
-            let found = found.map(|it| it.sides).unwrap_or_default();
+            let found = found.map_or_default(|it| it.sides);
             assert_eq!(found.len(), sides, "{digests}");
             let losers = found.iter().filter(|it| it.is_outvoted).flat_map(|it| &it.members);
             assert_eq!(losers.map(|it| it.node.0).collect::<Vec<_>>(), outvoted, "{digests}");

@@ -77,7 +77,7 @@ impl Repairs {
 
     async fn damaged_replica(&self, group: GroupId, damage: Damage) -> DamagedReplica {
         let image = self.router.image();
-        let nodes = image.placement(group).map(|it| it.replicas.clone()).unwrap_or_default();
+        let nodes = image.placement(group).map_or_default(|it| it.replicas.clone());
         let voters = Membership::of_voters(nodes.into_iter().map(|node| image.member(group, node)));
         let (running, packs) = match self.router.node().group(group) {
             Some(open) => (open.capture().await, open.log().packs()),

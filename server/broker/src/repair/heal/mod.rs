@@ -194,7 +194,7 @@ impl Repairs {
         let mut peers: Vec<NodeId> = if group == METADATA_GROUP {
             image.brokers().map(|broker| broker.id).collect()
         } else {
-            image.placement(group).map(Placement::candidates).unwrap_or_default()
+            image.placement(group).map_or_default(Placement::candidates)
         };
         peers.retain(|node| *node != self.router.id() && image.broker(*node).is_some());
         peers

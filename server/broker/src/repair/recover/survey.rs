@@ -32,7 +32,7 @@ impl Scope<'_> {
     }
 
     fn hosts(&self, group: GroupId) -> Vec<NodeId> {
-        let mut hosts = self.image.placement(group).map(Placement::candidates).unwrap_or_default();
+        let mut hosts = self.image.placement(group).map_or_default(Placement::candidates);
         hosts.retain(|node| !self.is_lost(*node));
         hosts
     }

@@ -628,7 +628,7 @@ impl Rebalancer {
                 .iter()
                 .find(|(_, session)| session.step == MemberRebalanceStep::AwaitingJoin);
             let first = first.or_else(|| self.sessions.iter().next());
-            self.group.leader = first.map(|(id, _)| id.clone()).unwrap_or_default();
+            self.group.leader = first.map_or_default(|(id, _)| id.clone());
         }
         self.state = State::Syncing { deadline: now + self.rebalance_timeout() };
         self.is_stored = true;
@@ -649,7 +649,7 @@ impl Rebalancer {
             }
         }
         let chosen = votes.into_iter().max_by_key(|(_, votes)| *votes);
-        chosen.map(|(name, _)| name.to_owned()).unwrap_or_default()
+        chosen.map_or_default(|(name, _)| name.to_owned())
     }
 
     /// Returns the protocols that all members support, ignoring the member `excluded`.

@@ -16,7 +16,7 @@ impl Groups {
         partitions: &[TopicPartition],
     ) -> LaterResets {
         let entry = self.entries.get(name);
-        entry.map(|it| it.offsets.resets.since(seen, partitions)).unwrap_or_default()
+        entry.map_or_default(|it| it.offsets.resets.since(seen, partitions))
     }
 
     /// Records the reset, if any, in an explicit commit that is about to be stored.

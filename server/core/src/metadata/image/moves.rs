@@ -290,7 +290,7 @@ impl Image {
 
     /// Returns a copy of a group's move state, which is empty if it has never moved.
     fn relocation(&self, group: GroupId) -> Relocation {
-        self.relocations.get(&group).map(|it| Relocation::clone(it)).unwrap_or_default()
+        self.relocations.get(&group).map_or_default(|it| Relocation::clone(it))
     }
 
     fn set_relocation(&mut self, group: GroupId, relocation: Relocation) {

@@ -143,7 +143,7 @@ impl QueueDefinition {
                 .filter(|topic| is_removed(topic) && !edit.subscribe.contains(topic))
                 .collect();
         }
-        let settings = current.map(|queue| Arc::clone(&queue.settings)).unwrap_or_default();
+        let settings = current.map_or_default(|queue| Arc::clone(&queue.settings));
         principal
             .check_topics(Operation::Write, &settings.with(&edit.settings)?.dead_letter_topic)?;
         Ok(edit)

@@ -170,7 +170,7 @@ fn may_acknowledge(client: &Client, request: &Request, current: &MemberAssignmen
     let Some(owned) = &request.topic_partitions else { return false };
     let image = client.broker().cluster().metadata();
     let ids = current.revoke.iter().map(|topic_partition| {
-        let topic = image.topic(&topic_partition.topic).map(|topic| topic.id).unwrap_or_default();
+        let topic = image.topic(&topic_partition.topic).map_or_default(|topic| topic.id);
         (topic, i32::try_from(topic_partition.partition.0).unwrap_or(i32::MAX))
     });
     let revoked: BTreeSet<(Uuid, i32)> = ids.collect();

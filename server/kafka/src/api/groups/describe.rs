@@ -228,7 +228,7 @@ fn client_host(member: &Member) -> String {
 }
 
 fn assignor_name(group: &Group) -> String {
-    group.basis().map(|basis| basis.assignor).unwrap_or_default().name().to_owned()
+    group.basis().map_or_default(|basis| basis.assignor).name().to_owned()
 }
 
 /// Groups partitions by topic, without the topics that the client may not describe.

@@ -160,6 +160,6 @@ fn named_partitions(topics: &[share_fetch::Topic]) -> (Vec<PartitionKey>, Partit
 
 fn lock_ms(client: &Client, group: &GroupName) -> i32 {
     let queue = client.broker().queues().get(group.as_str());
-    let settings = queue.map(|queue| Arc::clone(&queue.settings)).unwrap_or_default();
+    let settings = queue.map_or_default(|queue| Arc::clone(&queue.settings));
     i32::try_from(settings.lock_ms).unwrap_or(i32::MAX)
 }
