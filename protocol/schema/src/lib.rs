@@ -37,7 +37,9 @@ mod registry;
 mod stack;
 
 pub use compile::{Format, Schema};
-pub use definition::{Budget, Definition, Incompatibility, fingerprint, inline_avro_references};
+pub use definition::{
+    Budget, Definition, Incompatibility, fingerprint, inline_avro_references, on_parser_thread,
+};
 pub use error::Error;
 pub use frame::{Frame, KEY_HEADER, SchemaId, VALUE_HEADER};
 pub use reference::Reference;

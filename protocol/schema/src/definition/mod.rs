@@ -19,7 +19,7 @@ use crate::avro::resolve::{Resolver, without_comments};
 use crate::compile::{COMPILE_STACK_BYTES, Format, Schema, check_size};
 use crate::error::Error;
 use crate::reference::Reference;
-use crate::stack::with_stack;
+use crate::stack::{sharing_stack, with_stack};
 use report::{Path, Report};
 use sha2::{Digest, Sha256};
 
@@ -180,6 +180,12 @@ pub fn inline_avro_references(text: &str, references: &[Reference]) -> Result<St
         }
         Ok(resolver.resolve(document::parse(&without_comments(text))?)?.to_string())
     })
+}
+
+/// Runs `work` on one thread whose stack suits all the schemas that it parses and compares. Each
+/// such call otherwise starts a thread of its own. This call blocks.
+pub fn on_parser_thread<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T, Error> {
+    sharing_stack(COMPILE_STACK_BYTES, work)
 }
 
 fn hash(format: Format, text: &str) -> [u8; 32] {

@@ -112,10 +112,20 @@ impl<'a> Candidate<'a> {
         level: Level,
         versions: impl IntoIterator<Item = &'a Version>,
     ) -> Result<Vec<String>, RegistryError> {
-        let mut reasons = Vec::new();
-        if level == Level::None {
-            return Ok(reasons);
+        let versions: Vec<&Version> = versions.into_iter().collect();
+        if level == Level::None || versions.is_empty() {
+            return Ok(Vec::new());
         }
+        schema::on_parser_thread(|| self.compare_with(level, &versions))
+            .map_err(RegistryError::invalid_schema)?
+    }
+
+    fn compare_with(
+        &self,
+        level: Level,
+        versions: &[&Version],
+    ) -> Result<Vec<String>, RegistryError> {
+        let mut reasons = Vec::new();
         let mut budget = Budget::default();
         let mut parsed_bytes = 0;
         for Version { number, schema, .. } in versions {

@@ -68,7 +68,12 @@ pub struct StoredSchema {
 /// The result of the first successful parse of a stored schema. It is no part of the schema's
 /// value, so any two are equal.
 #[derive(Debug, Default)]
-pub(super) struct ParseMemo(pub(super) OnceLock<Parsed>);
+pub(super) struct ParseMemo {
+    pub(super) first: OnceLock<Parsed>,
+    /// How often the schema was parsed, and how often it was compiled.
+    #[cfg(test)]
+    pub(super) counts: parking_lot::Mutex<(usize, usize)>,
+}
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Parsed {

@@ -7,13 +7,6 @@ use super::error::RegistryError;
 use schema::{Definition, Reference};
 use sha2::{Digest, Sha256};
 
-#[cfg(test)]
-thread_local! {
-    /// The numbers of stored schemas that this thread has parsed, and compiled.
-    pub(super) static COUNTS: std::cell::Cell<(usize, usize)> =
-        const { std::cell::Cell::new((0, 0)) };
-}
-
 /// A stored schema with its dependencies in a catalog.
 pub(super) struct Resolved<'a> {
     stored: &'a StoredSchema,
@@ -43,18 +36,22 @@ impl<'a> Resolved<'a> {
     }
 
     fn remembered(&self) -> Option<Parsed> {
-        self.stored.memo.0.get().copied().filter(|parsed| parsed.dependencies == self.hash)
+        self.stored.memo.first.get().copied().filter(|parsed| parsed.dependencies == self.hash)
     }
 
     pub(super) fn definition(&self) -> Result<Definition, RegistryError> {
         let Content { schema_type, text, .. } = &self.stored.content;
         let is_new = self.remembered().is_none();
         #[cfg(test)]
-        COUNTS.set((COUNTS.get().0 + 1, COUNTS.get().1 + usize::from(is_new)));
+        {
+            let mut counts = self.stored.memo.counts.lock();
+            counts.0 += 1;
+            counts.1 += usize::from(is_new);
+        }
         let parse = if is_new { Definition::parse } else { Definition::parse_again };
         let definition = parse(schema_type.format(), text, &self.dependencies)
             .map_err(RegistryError::invalid_schema)?;
-        self.stored.memo.0.get_or_init(|| Parsed {
+        self.stored.memo.first.get_or_init(|| Parsed {
             dependencies: self.hash,
             normalized_fingerprint: definition.normalized_fingerprint(),
         });

@@ -112,16 +112,18 @@ fn a_stored_version_is_compiled_once_and_not_parsed_for_later_lookups() {
     };
     let catalog = &mut Catalog::default();
     set_level(catalog, Level::BackwardTransitive);
-    parsed::COUNTS.set((0, 0));
     for number in 0..20 {
         register(catalog, version(number)).unwrap();
     }
     let absent = version(99).content;
-    assert!(catalog.look_up("s", &absent, Deleted::Exclude).unwrap().is_none());
-    let (parses, compilations) = parsed::COUNTS.get();
-    assert_eq!(compilations, 20);
-    assert!(catalog.look_up("s", &absent, Deleted::Exclude).unwrap().is_none());
-    assert_eq!(parsed::COUNTS.get(), (parses, compilations));
+    // Each later registration parses a version once, and the first lookup parses the latest.
+    let expected: Vec<(usize, usize)> = (1..20).rev().chain([1]).map(|it| (it, 1)).collect();
+    for _ in 0..2 {
+        assert!(catalog.look_up("s", &absent, Deleted::Exclude).unwrap().is_none());
+        let versions = catalog.versions("s", Deleted::Exclude);
+        let counts: Vec<_> = versions.map(|it| *it.schema.memo.counts.lock()).collect();
+        assert_eq!(counts, expected);
+    }
 }
 
 #[test]
