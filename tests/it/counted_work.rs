@@ -5,6 +5,7 @@ use crate::harness::cli::ottla;
 use crate::harness::embedded::{Cluster, stable_leaders};
 use crate::kafka::inbox::KeyedProducer;
 use protocol::json_field::Pointer;
+use schema::{Format, Frame, Schema};
 use serde_json::{Value, json};
 use server_core::process;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
@@ -80,6 +81,24 @@ fn finding_a_json_field_builds_no_tree() {
     // The parser allocates one stack for the nested values that it skips.
     let allocations = ALLOCATOR.stats().allocations - before;
     assert!(allocations < 1100, "{allocations} allocations");
+}
+
+#[test]
+fn encoding_avro_far_from_the_limits_does_not_decode_it() {
+    if !is_alone("encoding_avro_far_from_the_limits_does_not_decode_it") {
+        return;
+    }
+    let field = json!({"name": "n".repeat(500), "type": "null", "default": null});
+    let item = json!({"type": "record", "name": "R", "fields": [field]});
+    let text = json!({"type": "array", "items": item}).to_string();
+    let schema = Schema::compile(Format::Avro, &text, &[]).unwrap();
+    let items = format!("[{}{{}}]", "{},".repeat(99));
+    let before = ALLOCATOR.stats().bytes_allocated;
+    let record = schema.encode(1, None, &items).unwrap();
+    let allocated = ALLOCATOR.stats().bytes_allocated - before;
+    // The long name makes the decoded JSON larger than everything that encoding needs.
+    let decoded = schema.decode(&Frame::parse(&record, None).unwrap()).unwrap();
+    assert!(allocated < decoded.len(), "{allocated} bytes allocated");
 }
 
 /// Returns whether `test` has this process to itself. If not, runs it in a process of its own.

@@ -66,6 +66,8 @@ pub fn definitions(input: &[u8]) {
         }
         let schema = Schema::compile(format, stored.text(), &[]).expect("a stored text compiles");
         if let Ok(record) = schema.encode(1, None, payload) {
+            let frame = Frame::parse(&record, None).expect("an encoded record has an id");
+            schema.decode(&frame).expect("an encoded record decodes");
             decode(&schema, &record[5..]);
         }
     }

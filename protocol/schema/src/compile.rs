@@ -140,20 +140,21 @@ impl Schema {
         json: &str,
         dialect: Dialect,
     ) -> Result<Vec<u8>, Error> {
-        let payload = match &self.0 {
-            Compiled::Protobuf(schema) => schema.encode(message, json, dialect),
+        let (payload, is_readable) = match &self.0 {
+            Compiled::Protobuf(schema) => (schema.encode(message, json, dialect)?, false),
             _ if message.is_some() => {
-                Err(Error::new("only a Protobuf schema has messages to name"))
+                return Err(Error::new("only a Protobuf schema has messages to name"));
             }
-            Compiled::Avro(schema) => schema.encode(json, dialect),
-            Compiled::Json(schema) => schema.encode(json),
-        }?;
+            Compiled::Avro(schema) => schema.encode(json, dialect)?,
+            // JSON only shrinks, and its input has met the decoder's limits.
+            Compiled::Json(schema) => (schema.encode(json)?, true),
+        };
         let record = [[0].as_slice(), &id.to_be_bytes(), &payload].concat();
         let invalid_id = || Error::new(format_args!("the schema id {id} is not positive"));
         let frame = Frame::parse(&record, None).ok_or_else(invalid_id)?;
         // Defaults make a record grow, and one that exceeds the decoder's limits could be stored
-        // but never shown. JSON only shrinks, and its input has met the same limits.
-        if self.format() != Format::Json {
+        // but never shown.
+        if !is_readable {
             self.read(&frame, dialect)?;
         }
         Ok(record)

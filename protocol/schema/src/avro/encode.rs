@@ -6,43 +6,90 @@ use super::types::{Field, Record, Type, TypeId, Types};
 use crate::encoding::{Budget, Fit, Json, Member, Payload, Rejection};
 use crate::error::Error;
 use crate::input::Input;
-use crate::limits::DEPTH_MAX;
+use crate::limits::{DECIMAL_SCALE_MAX, DEPTH_MAX, RECORD_BYTES_MAX};
 
 /// The number of branches that a message lists.
 const LISTED_BRANCHES_MAX: usize = 8;
+/// The most JSON that one byte of a payload or a name becomes, as in `\u0001`.
+const ESCAPE_BYTES: usize = 6;
+/// The most JSON that a value adds in punctuation and in text of a bounded length. A duration is
+/// the longest, with 69 bytes.
+const VALUE_JSON_BYTES: usize = 96;
 
 struct Writer<'a> {
     types: &'a Types,
     notation: Notation,
     budget: Budget,
     payload: Payload,
+    /// An upper bound of the decoded JSON, apart from what the bytes of the payload become. It
+    /// includes the branches that were tried and dropped, and is `usize::MAX` if only decoding can
+    /// tell whether the value is readable.
+    json_bytes: usize,
 }
 
-/// Encodes one value of the type `root`.
+/// Encodes one value of the type `root`. Also returns whether the payload is certain to decode
+/// within the limits.
 pub(super) fn from_json(
     types: &Types,
     root: TypeId,
     text: &str,
     notation: Notation,
-) -> Result<Vec<u8>, Error> {
+) -> Result<(Vec<u8>, bool), Error> {
     let json = Json::parse(text)?;
     let budget = Budget::for_record(text);
-    let mut writer = Writer { types, notation, budget, payload: Payload::default() };
+    let mut writer = Writer { types, notation, budget, payload: Payload::default(), json_bytes: 0 };
     writer.value(root, &json, 1)?;
+    writer.add_json(ESCAPE_BYTES * writer.payload.0.len());
+    let is_readable = writer.json_bytes <= RECORD_BYTES_MAX;
     if types.get(root).is_bytes() {
         // Confluent's serializers omit the length if the whole schema is `bytes`.
         let mut content = Input(&writer.payload.0);
         content.zigzag()?;
-        return Ok(content.0.to_vec());
+        return Ok((content.0.to_vec(), is_readable));
     }
-    Ok(writer.payload.0)
+    Ok((writer.payload.0, is_readable))
+}
+
+/// Returns the most JSON that `datum` writes for a value, apart from its nested values, its tag and
+/// what its bytes become.
+fn json_bytes_max(kind: &Type, json: &Json<'_>, depth: usize) -> usize {
+    let from_schema = match kind {
+        // In the standard encoding, the tag of a union can add a level to each level.
+        _ if 2 * depth > DEPTH_MAX => return usize::MAX,
+        // Its default is raw bytes, which may be malformed.
+        Type::BigDecimal => return usize::MAX,
+        Type::Record(record) => record.fields.iter().map(|field| field.name.len()).sum(),
+        Type::Enum(_) => json.text().map_or(0, str::len),
+        Type::Decimal { .. } => DECIMAL_SCALE_MAX,
+        Type::Null
+        | Type::Boolean
+        | Type::Int
+        | Type::Long
+        | Type::Float
+        | Type::Double
+        | Type::String
+        | Type::Bytes { .. }
+        | Type::Array(_)
+        | Type::Map(_)
+        | Type::Union(_)
+        | Type::Uuid { .. }
+        | Type::Temporal(_)
+        | Type::Duration => 0,
+    };
+    VALUE_JSON_BYTES + ESCAPE_BYTES * from_schema
 }
 
 impl Writer<'_> {
+    fn add_json(&mut self, bytes: usize) {
+        self.json_bytes = self.json_bytes.saturating_add(bytes);
+    }
+
     #[expect(clippy::wildcard_enum_match_arm, reason = "`scalar` lists the other types")]
     fn value(&mut self, id: TypeId, json: &Json<'_>, depth: usize) -> Result<Fit, Rejection> {
         self.budget.spend(1)?;
-        match self.types.get(id) {
+        let kind = self.types.get(id);
+        self.add_json(json_bytes_max(kind, json, depth));
+        match kind {
             // A default can contain itself, so the depth of the JSON does not limit the recursion.
             Type::Record(_) | Type::Array(_) | Type::Map(_) if depth > DEPTH_MAX => {
                 Err(Rejection::limit(Error::too_deep()))
@@ -149,6 +196,7 @@ impl Writer<'_> {
             candidates(self.types, branches, json, self.notation)
         {
             self.payload.count(index);
+            self.add_json(ESCAPE_BYTES * self.types.name(id).len());
             let written = match (self.value(id, value, depth), tag) {
                 (written, None) => written,
                 (written, Some(tag)) => {

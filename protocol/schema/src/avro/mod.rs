@@ -58,7 +58,8 @@ impl AvroSchema {
         datum::to_json(&self.types, self.root, payload, dialect)
     }
 
-    pub(crate) fn encode(&self, json: &str, dialect: Dialect) -> Result<Vec<u8>, Error> {
+    /// Returns the payload, and whether [`Self::decode`] is certain to accept it.
+    pub(crate) fn encode(&self, json: &str, dialect: Dialect) -> Result<(Vec<u8>, bool), Error> {
         let notation = match dialect {
             Dialect::Native => Notation::Native,
             Dialect::Standard => Notation::Standard,

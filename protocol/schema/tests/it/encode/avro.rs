@@ -172,6 +172,69 @@ fn recursion_ends_at_the_depth_limit() {
 }
 
 #[test]
+fn a_record_whose_decoded_form_is_too_large_is_rejected() {
+    let name = "n".repeat(500);
+    let scaled = json!({"type": "bytes", "logicalType": "decimal", "precision": 600, "scale": 600});
+    let symbols = json!({"type": "enum", "name": "E", "symbols": [name]});
+    let items = |count: usize| format!("[{}{{}}]", "{},".repeat(count - 1));
+    for (cause, grown, is_rest_proxy) in [
+        ("field names", defaulted(&name, "null", Value::Null), false),
+        ("symbols", defaulted("a", symbols, name.as_str()), false),
+        ("escapes", defaulted("a", "string", "\u{1}".repeat(100)), false),
+        ("zeros", defaulted("a", scaled, "\0"), false),
+        ("tags", defaulted("a", json!([record(&name, &[])]), json!({})), true),
+    ] {
+        let schema = compile(json!({"type": "array", "items": record("R", &[grown])}));
+        let encode = |json: &str| {
+            if is_rest_proxy {
+                schema.encode_rest_proxy(1, json)
+            } else {
+                schema.encode(1, None, json)
+            }
+        };
+        assert!(encode(&items(10_000)).is_ok(), "{cause}");
+        let error = encode(&items(18_000)).map(drop).unwrap_err().to_string();
+        assert!(error.contains("the JSON exceeds the limit"), "{cause}: {error}");
+    }
+}
+
+#[test]
+fn a_record_whose_decoded_form_is_too_deep_is_rejected() {
+    // The decoder shows a duration as an object, and wraps a branch in its tag.
+    let duration = defaulted("a", json!([fixed(12, "duration"), "A"]), "\0".repeat(12));
+    let tagged =
+        [defaulted("a", json!(["null", "A"]), Value::Null), defaulted("b", json!(["int"]), 1)];
+    let durations = compile(record("A", &[duration]));
+    let tags = compile(json!({"type": "array", "items": record("A", &tagged)}));
+    let chain =
+        |links: usize| format!("[{}{{}}{}]", r#"{"a":{"A":"#.repeat(links), "}}".repeat(links));
+    for (excess, is_accepted) in [(0, true), (1, false)] {
+        for result in [
+            durations.encode(1, None, &nested(DEPTH_MAX - 2 + excess, "{}")),
+            tags.encode_rest_proxy(1, &chain(DEPTH_MAX / 2 - 2 + excess)),
+        ] {
+            match result {
+                Ok(_) => assert!(is_accepted),
+                Err(error) => {
+                    assert!(!is_accepted && error.to_string().contains("levels"), "{error}")
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_default_that_the_decoder_cannot_read_is_rejected() {
+    let with_default = |default: &str| {
+        compile(record("R", &[defaulted("a", logical("bytes", "big-decimal"), default)]))
+    };
+    assert_eq!(stored(&with_default("\u{2}\u{7}\u{2}"), "{}"), r#"{"a":"0.7"}"#);
+    for default in ["", "\u{2}", "\u{2}\u{7}"] {
+        assert_rejected(&with_default(default), "{}", "ends in the middle");
+    }
+}
+
+#[test]
 fn exponential_unions_and_defaults_exhaust_the_budget() {
     let twin = record("B", &[field("a", json!(["A", "B"]))]);
     let twins = compile(record("A", &[field("a", json!(["A", twin]))]));
