@@ -101,6 +101,32 @@ fn encoding_avro_far_from_the_limits_does_not_decode_it() {
     assert!(allocated < decoded.len(), "{allocated} bytes allocated");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn listing_topics_through_v3_builds_no_tree() {
+    const TOPICS: usize = 50;
+    if !is_alone("listing_topics_through_v3_builds_no_tree") {
+        return;
+    }
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client(0);
+    for number in 0..TOPICS {
+        client.create_topic(&format!("t{number}"), json!({ "partitions": 1 })).await;
+    }
+    let clusters = client.json("/v3/clusters").await;
+    let id = clusters["data"][0]["cluster_id"].as_str().unwrap();
+    // Background work only adds to a count, so the lowest is the closest to the request's own.
+    let mut lowest = usize::MAX;
+    for _ in 0..50 {
+        let before = ALLOCATOR.stats().allocations;
+        let response = client.get(&format!("/v3/clusters/{id}/topics")).send().await.unwrap();
+        response.error_for_status().unwrap().bytes().await.unwrap();
+        lowest = lowest.min(ALLOCATOR.stats().allocations - before);
+    }
+    // A topic takes eight allocations, and a tree of JSON values would take about 100.
+    assert!(lowest < 30 * TOPICS, "{lowest} allocations");
+    cluster.stop().await;
+}
+
 /// Returns whether `test` has this process to itself. If not, runs it in a process of its own.
 fn is_alone(test: &str) -> bool {
     if std::env::var_os(IS_ALONE).is_some() {

@@ -108,9 +108,24 @@ async fn v3_topics_can_be_created_described_altered_and_deleted() {
     assert_eq!(response.status(), StatusCode::CREATED);
     assert_eq!(header(&response, "location"), format!("{base}/topics/t"));
     let topic: Value = response.json().await.unwrap();
-    assert_eq!(topic["kind"], "KafkaTopic");
-    assert_eq!(topic["metadata"]["resource_name"], format!("crn:///kafka={id}/topic=t"));
-    assert_eq!(topic["partitions"]["related"], format!("{base}/topics/t/partitions"));
+    let related = |suffix: &str| json!({ "related": format!("{base}/topics/t/{suffix}") });
+    let expected = json!({
+        "kind": "KafkaTopic",
+        "metadata": {
+            "self": format!("{base}/topics/t"),
+            "resource_name": format!("crn:///kafka={id}/topic=t"),
+        },
+        "cluster_id": id,
+        "topic_name": "t",
+        "is_internal": false,
+        "replication_factor": 1,
+        "partitions_count": 2,
+        "partitions": related("partitions"),
+        "configs": related("configs"),
+        "partition_reassignments": related("partitions/-/reassignment"),
+        "authorized_operations": [],
+    });
+    assert_eq!(topic, expected);
     assert_eq!(create(new_topic).await.unwrap().status(), StatusCode::CONFLICT);
     assert_eq!(client.json(&path("/topics/t")).await, topic);
     assert_eq!(client.json(&path("/topics")).await["data"], json!([topic]));

@@ -1,6 +1,6 @@
 //! `GET`, `POST` and `DELETE /v3/clusters/{cluster}/acls`, and `POST …/acls:batch`: ACL management.
 
-use super::link::Links;
+use super::link::{Links, List};
 use crate::derives::{IntoParams, ToSchema};
 use crate::extract::QueryParams;
 use crate::extract::document::JsonBody;
@@ -152,11 +152,11 @@ pub(super) async fn list(
     State(state): State<HttpState>,
     links: Links,
     QueryParams(filter): QueryParams<Acl>,
-) -> Result<Json<Value>, Error> {
+) -> Result<Json<List>, Error> {
     Ok(Json(links.list(
         "KafkaAclList",
         "/acls",
-        &acl_resources(&links, &filter.matching_acls(&state)?),
+        acl_resources(&links, &filter.matching_acls(&state)?),
     )))
 }
 

@@ -1,6 +1,6 @@
 //! `GET /v3/clusters/{cluster}/brokers` and `…/brokers/{broker}`.
 
-use super::link::Links;
+use super::link::{Links, List};
 use crate::extract::NamedPathParams;
 use crate::state::HttpState;
 use axum::Json;
@@ -29,11 +29,11 @@ fn broker_resource(links: &Links, broker: &BrokerView) -> Value {
     params(("cluster" = String, Path, description = "The cluster's id")),
     responses((status = 200, description = "A KafkaBrokerList", body = Value))
 )]
-pub(super) async fn list(State(state): State<HttpState>, links: Links) -> Json<Value> {
+pub(super) async fn list(State(state): State<HttpState>, links: Links) -> Json<List> {
     let brokers = state.broker.cluster().view().brokers;
     let resources =
         brokers.iter().map(|broker| broker_resource(&links, broker)).collect::<Vec<_>>();
-    Json(links.list("KafkaBrokerList", "/brokers", &resources))
+    Json(links.list("KafkaBrokerList", "/brokers", resources))
 }
 
 /// Describes a broker.

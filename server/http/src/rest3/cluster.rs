@@ -1,6 +1,6 @@
 //! `GET /v3/clusters` and `GET /v3/clusters/{cluster}`.
 
-use super::link::Links;
+use super::link::{Links, List};
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
@@ -28,11 +28,11 @@ fn cluster_resource(state: &HttpState, links: &Links) -> Value {
     get, path = "/v3/clusters", tag = "v3",
     responses((status = 200, description = "A KafkaClusterList", body = Value))
 )]
-pub(super) async fn list(State(state): State<HttpState>, links: Links) -> Json<Value> {
+pub(super) async fn list(State(state): State<HttpState>, links: Links) -> Json<List> {
     let resource = cluster_resource(&state, &links);
-    let mut list = links.list("KafkaClusterList", "", &[resource]);
+    let mut list = links.list("KafkaClusterList", "", vec![resource]);
     let self_link = links.url("").rsplit_once('/').map(|(path, _)| path.to_owned());
-    if let Some(slot) = list.pointer_mut("/metadata/self") {
+    if let Some(slot) = list.metadata.get_mut("self") {
         *slot = self_link.into();
     }
     Json(list)

@@ -1,6 +1,6 @@
 //! `/v3/clusters/{cluster}/topics/{topic}/configs`, `…/configs/{name}` and `…/configs:alter`.
 
-use super::link::Links;
+use super::link::{Links, List};
 use crate::auth::RequestPrincipal;
 use crate::codec::strict_json::SettingText;
 use crate::derives::ToSchema;
@@ -98,11 +98,11 @@ pub(super) async fn list(
     State(state): State<HttpState>,
     links: Links,
     TopicPath(topic): TopicPath,
-) -> Result<Json<Value>, Error> {
+) -> Result<Json<List>, Error> {
     let settings = state.broker.cluster().settings(&topic)?;
     let resources =
         settings.iter().map(|setting| config_resource(&links, &topic, setting)).collect::<Vec<_>>();
-    Ok(Json(links.list("KafkaTopicConfigList", &format!("/topics/{topic}/configs"), &resources)))
+    Ok(Json(links.list("KafkaTopicConfigList", &format!("/topics/{topic}/configs"), resources)))
 }
 
 /// Returns one setting of a topic.

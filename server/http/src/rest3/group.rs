@@ -1,7 +1,7 @@
 //! `GET /v3/clusters/{cluster}/consumer-groups`, `…/consumer-groups/{group}`, its `consumers` and
 //! their `assignments`.
 
-use super::link::Links;
+use super::link::{Links, List};
 use crate::auth::RequestPrincipal;
 use crate::extract::{GroupPath, NamedPathParams, TopicPath};
 use crate::state::HttpState;
@@ -128,12 +128,12 @@ pub(super) async fn list(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     links: Links,
-) -> Result<Json<Value>, Error> {
+) -> Result<Json<List>, Error> {
     let mut groups = state.broker.groups().list().await?;
     groups.retain(|group| principal.sees(ResourceKind::Group, &group.group));
     let resources =
         groups.iter().map(|group| group_resource(&links, &group.into())).collect::<Vec<_>>();
-    Ok(Json(links.list("KafkaConsumerGroupList", "/consumer-groups", &resources)))
+    Ok(Json(links.list("KafkaConsumerGroupList", "/consumer-groups", resources)))
 }
 
 /// Describes a consumer group.
@@ -169,12 +169,12 @@ pub(super) async fn consumers(
     principal: RequestPrincipal,
     links: Links,
     GroupPath(group): GroupPath,
-) -> Result<Json<Value>, Error> {
+) -> Result<Json<List>, Error> {
     let view = principal.describe_group(&state, &group).await?;
     let resources: Vec<Value> =
         view.members.iter().map(|member| consumer_resource(&links, &view.group, member)).collect();
     let subpath = format!("{}/consumers", group_path(&view.group));
-    Ok(Json(links.list("KafkaConsumerList", &subpath, &resources)))
+    Ok(Json(links.list("KafkaConsumerList", &subpath, resources)))
 }
 
 /// Describes a consumer of a group.
@@ -213,7 +213,7 @@ pub(super) async fn assignments(
     principal: RequestPrincipal,
     links: Links,
     params: NamedPathParams,
-) -> Result<Json<Value>, Error> {
+) -> Result<Json<List>, Error> {
     let view = principal.describe_group(&state, &params.group()?).await?;
     let group = &view.group;
     let member = find_member(&view, &params)?;
@@ -223,7 +223,7 @@ pub(super) async fn assignments(
         .collect();
     let subpath =
         format!("{}/consumers/{}/assignments", group_path(group), segment(&member.member_id));
-    Ok(Json(links.list("KafkaConsumerAssignmentList", &subpath, &resources)))
+    Ok(Json(links.list("KafkaConsumerAssignmentList", &subpath, resources)))
 }
 
 /// Describes one partition assigned to a consumer.

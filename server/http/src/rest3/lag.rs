@@ -2,7 +2,7 @@
 //! `…/lags/{topic}/partitions/{partition}`.
 
 use super::group::group_path;
-use super::link::Links;
+use super::link::{Links, List};
 use crate::auth::RequestPrincipal;
 use crate::extract::{GroupPath, NamedPathParams, TopicPath};
 use crate::state::HttpState;
@@ -91,12 +91,12 @@ pub(super) async fn list(
     principal: RequestPrincipal,
     links: Links,
     GroupPath(group): GroupPath,
-) -> Result<Json<Value>, Error> {
+) -> Result<Json<List>, Error> {
     let view = principal.describe_group(&state, &group).await?;
     let resources: Vec<Value> =
         view.offsets.iter().map(|lag| lag_resource(&links, &view, lag)).collect();
     let subpath = format!("{}/lags", group_path(&view.group));
-    Ok(Json(links.list("KafkaConsumerLagList", &subpath, &resources)))
+    Ok(Json(links.list("KafkaConsumerLagList", &subpath, resources)))
 }
 
 /// Returns a group's lag in one partition.

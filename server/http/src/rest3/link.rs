@@ -6,6 +6,7 @@ use crate::origin::BaseUrl;
 use crate::state::HttpState;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
+use serde::Serialize;
 use serde_json::{Value, json};
 use server_core::error::{Error, ErrorKind};
 
@@ -16,10 +17,18 @@ pub(super) struct Links {
     pub(super) cluster: String,
 }
 
+/// A list of resources. The fields are in alphabetical order, like the keys of a [`Value`].
+#[derive(Serialize)]
+pub(super) struct List<T = Value> {
+    data: Vec<T>,
+    kind: &'static str,
+    pub(super) metadata: Value,
+}
+
 impl Links {
     /// Returns the URL of a path relative to the cluster.
     pub(super) fn url(&self, subpath: &str) -> String {
-        format!("{}/v3/clusters/{}{subpath}", self.base, self.cluster)
+        [self.base.as_str(), "/v3/clusters/", self.cluster.as_str(), subpath].concat()
     }
 
     /// Returns the object `{"related": link}`.
@@ -54,12 +63,8 @@ impl Links {
     }
 
     /// Builds a list of resources.
-    pub(super) fn list(&self, kind: &str, subpath: &str, resources: &[Value]) -> Value {
-        json!({
-            "kind": kind,
-            "metadata": { "self": self.url(subpath), "next": null },
-            "data": resources,
-        })
+    pub(super) fn list<T>(&self, kind: &'static str, subpath: &str, data: Vec<T>) -> List<T> {
+        List { data, kind, metadata: json!({ "self": self.url(subpath), "next": null }) }
     }
 }
 

@@ -1,6 +1,6 @@
 //! `GET /v3/clusters/{cluster}/topics/{topic}/partitions` and `…/partitions/{partition}`.
 
-use super::link::Links;
+use super::link::{Links, List};
 use crate::extract::{PartitionPath, TopicPath};
 use crate::state::HttpState;
 use axum::Json;
@@ -52,11 +52,11 @@ pub(super) async fn list(
     State(state): State<HttpState>,
     links: Links,
     TopicPath(topic): TopicPath,
-) -> Result<Json<Value>, Error> {
+) -> Result<Json<List>, Error> {
     let partitions = state.broker.cluster().describe(&topic).await?.partitions;
     let resources =
         partitions.iter().map(|view| partition_resource(&links, &topic, view)).collect::<Vec<_>>();
-    Ok(Json(links.list("KafkaPartitionList", &format!("/topics/{topic}/partitions"), &resources)))
+    Ok(Json(links.list("KafkaPartitionList", &format!("/topics/{topic}/partitions"), resources)))
 }
 
 /// Describes a partition.

@@ -1,6 +1,6 @@
 //! `GET …/reassignment`: partitions whose replicas are being moved.
 
-use super::link::Links;
+use super::link::{Links, List};
 use crate::extract::{PartitionPath, TopicPath};
 use crate::state::HttpState;
 use axum::Json;
@@ -38,9 +38,9 @@ async fn reassignments(state: &HttpState, links: &Links, topic: Option<&str>) ->
     params(("cluster" = String, Path, description = "The cluster's id")),
     responses((status = 200, description = "A KafkaReassignmentList", body = Value))
 )]
-pub(super) async fn list_all(State(state): State<HttpState>, links: Links) -> Json<Value> {
+pub(super) async fn list_all(State(state): State<HttpState>, links: Links) -> Json<List> {
     let resources = reassignments(&state, &links, None).await;
-    Json(links.list("KafkaReassignmentList", "/topics/-/partitions/-/reassignment", &resources))
+    Json(links.list("KafkaReassignmentList", "/topics/-/partitions/-/reassignment", resources))
 }
 
 /// Lists the partitions of a topic whose replicas are being moved.
@@ -56,11 +56,11 @@ pub(super) async fn list(
     State(state): State<HttpState>,
     links: Links,
     TopicPath(topic): TopicPath,
-) -> Result<Json<Value>, Error> {
+) -> Result<Json<List>, Error> {
     state.broker.cluster().lookup(&topic)?;
     let resources = reassignments(&state, &links, Some(topic.as_str())).await;
     let subpath = format!("/topics/{topic}/partitions/-/reassignment");
-    Ok(Json(links.list("KafkaReassignmentList", &subpath, &resources)))
+    Ok(Json(links.list("KafkaReassignmentList", &subpath, resources)))
 }
 
 /// Describes the reassignment of a partition; 404 if none is in progress.

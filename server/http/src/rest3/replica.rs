@@ -1,7 +1,7 @@
 //! `GET /v3/clusters/{cluster}/topics/{topic}/partitions/{partition}/replicas` and
 //! `…/replicas/{broker}`.
 
-use super::link::Links;
+use super::link::{Links, List};
 use super::partition::find_partition;
 use crate::extract::{NamedPathParams, PartitionPath, TopicPath};
 use crate::state::HttpState;
@@ -40,7 +40,7 @@ pub(super) async fn list(
     State(state): State<HttpState>,
     links: Links,
     PartitionPath(topic, partition): PartitionPath,
-) -> Result<Json<Value>, Error> {
+) -> Result<Json<List>, Error> {
     let view = find_partition(&state, &topic, partition).await?;
     let resources = view
         .replicas
@@ -48,7 +48,7 @@ pub(super) async fn list(
         .map(|broker| replica_resource(&links, &topic, &view, *broker))
         .collect::<Vec<_>>();
     let subpath = format!("/topics/{topic}/partitions/{partition}/replicas");
-    Ok(Json(links.list("KafkaReplicaList", &subpath, &resources)))
+    Ok(Json(links.list("KafkaReplicaList", &subpath, resources)))
 }
 
 /// Describes a replica.

@@ -1,6 +1,6 @@
 //! `/v3/clusters/{cluster}/topics` and `…/topics/{topic}`.
 
-use super::link::Links;
+use super::link::{Links, List};
 use crate::auth::RequestPrincipal;
 use crate::codec::strict_json::SettingText;
 use crate::derives::ToSchema;
@@ -15,7 +15,6 @@ use protocol::TopicName;
 use protocol::api::TopicSummary;
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use server_broker::GuardedChange;
 use server_broker::{Created, NewTopic};
 use server_core::error::{Error, ErrorKind};
@@ -71,36 +70,71 @@ pub(super) struct UpdatePartitionCountRequest {
     partitions_count: u32,
 }
 
-fn topic_resource(links: &Links, topic: &TopicSummary) -> Value {
-    let subpath = format!("/topics/{}", topic.name);
-    let fields = json!({
-        "topic_name": topic.name,
-        "is_internal": false,
-        "replication_factor": topic.replication_factor,
-        "partitions_count": topic.partitions,
-        "partitions": links.related(&format!("{subpath}/partitions")),
-        "configs": links.related(&format!("{subpath}/configs")),
-        "partition_reassignments": links.related(&format!("{subpath}/partitions/-/reassignment")),
-        "authorized_operations": [],
-    });
-    links.resource("KafkaTopic", &subpath, fields)
+/// A `KafkaTopic`. A cluster can have thousands, so it is not built as a [`serde_json::Value`] like
+/// the other resources. Its fields are in the same, alphabetical order.
+#[derive(Serialize)]
+pub(super) struct TopicResource {
+    authorized_operations: &'static [&'static str],
+    cluster_id: String,
+    configs: Related,
+    is_internal: bool,
+    kind: &'static str,
+    metadata: Metadata,
+    partition_reassignments: Related,
+    partitions: Related,
+    partitions_count: u32,
+    replication_factor: u32,
+    topic_name: String,
+}
+
+#[derive(Serialize)]
+struct Related {
+    related: String,
+}
+
+#[derive(Serialize)]
+struct Metadata {
+    resource_name: String,
+    #[serde(rename = "self")]
+    url: String,
+}
+
+fn topic_resource(links: &Links, topic: TopicSummary) -> TopicResource {
+    let name = topic.name.as_str();
+    let url = links.url(&["/topics/", name].concat());
+    let related = |suffix: &str| Related { related: [url.as_str(), suffix].concat() };
+    let resource_name = ["crn:///kafka=", links.cluster.as_str(), "/topic=", name].concat();
+    TopicResource {
+        authorized_operations: &[],
+        cluster_id: links.cluster.clone(),
+        configs: related("/configs"),
+        is_internal: false,
+        kind: "KafkaTopic",
+        partition_reassignments: related("/partitions/-/reassignment"),
+        partitions: related("/partitions"),
+        metadata: Metadata { resource_name, url },
+        partitions_count: topic.partitions,
+        replication_factor: topic.replication_factor,
+        topic_name: topic.name,
+    }
 }
 
 /// Lists the topics.
 #[openapi_macros::operation(
     get, path = "/v3/clusters/{cluster}/topics", tag = "v3",
     params(("cluster" = String, Path, description = "The cluster's id")),
-    responses((status = 200, description = "A KafkaTopicList", body = Value))
+    responses((status = 200, description = "A KafkaTopicList", body = serde_json::Value))
 )]
 pub(super) async fn list(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     links: Links,
-) -> Result<Json<Value>, Error> {
+) -> Result<Json<List<TopicResource>>, Error> {
     let mut topics = state.broker.cluster().topics()?;
     topics.retain(|topic| principal.sees(ResourceKind::Topic, &topic.name));
-    let resources = topics.iter().map(|topic| topic_resource(&links, topic)).collect::<Vec<_>>();
-    Ok(Json(links.list("KafkaTopicList", "/topics", &resources)))
+    let resources =
+        topics.into_iter().map(|topic| topic_resource(&links, topic)).collect::<Vec<_>>();
+    Ok(Json(links.list("KafkaTopicList", "/topics", resources)))
 }
 
 /// Creates a topic.
@@ -109,8 +143,8 @@ pub(super) async fn list(
     params(("cluster" = String, Path, description = "The cluster's id")),
     request_body = CreateTopicRequest,
     responses(
-        (status = 201, description = "A KafkaTopic", body = Value),
-        (status = 200, description = "The request is valid (validate_only)", body = Value),
+        (status = 201, description = "A KafkaTopic", body = serde_json::Value),
+        (status = 200, description = "The request is valid (validate_only)", body = serde_json::Value),
     )
 )]
 pub(super) async fn create(
@@ -118,7 +152,7 @@ pub(super) async fn create(
     principal: RequestPrincipal,
     links: Links,
     JsonBody(request): JsonBody<CreateTopicRequest>,
-) -> Result<(StatusCode, HeaderMap, Json<Value>), Error> {
+) -> Result<(StatusCode, HeaderMap, Json<TopicResource>), Error> {
     principal.check_create(&request.topic_name)?;
     let partition = |row: ReplicaAssignment| {
         (row.partition_id, row.broker_ids.into_iter().map(NodeId).collect())
@@ -149,7 +183,7 @@ pub(super) async fn create(
         .await;
     match created.map_err(as_body_error)? {
         Created::New(summary) if request.validate_only => {
-            Ok((StatusCode::OK, HeaderMap::new(), Json(topic_resource(&links, &summary))))
+            Ok((StatusCode::OK, HeaderMap::new(), Json(topic_resource(&links, summary))))
         }
         Created::New(summary) => {
             let mut headers = HeaderMap::new();
@@ -157,7 +191,7 @@ pub(super) async fn create(
             if let Ok(location) = location.parse() {
                 headers.insert(header::LOCATION, location);
             }
-            Ok((StatusCode::CREATED, headers, Json(topic_resource(&links, &summary))))
+            Ok((StatusCode::CREATED, headers, Json(topic_resource(&links, summary))))
         }
         // Unlike the native API's idempotent PUT, this POST requires the topic to be new.
         Created::Existed(summary) => {
@@ -174,14 +208,14 @@ pub(super) async fn create(
         ("cluster" = String, Path, description = "The cluster's id"),
         TopicPath,
     ),
-    responses((status = 200, description = "A KafkaTopic", body = Value))
+    responses((status = 200, description = "A KafkaTopic", body = serde_json::Value))
 )]
 pub(super) async fn show(
     State(state): State<HttpState>,
     links: Links,
     TopicPath(topic): TopicPath,
-) -> Result<Json<Value>, Error> {
-    Ok(Json(topic_resource(&links, &state.broker.cluster().topic(&topic)?)))
+) -> Result<Json<TopicResource>, Error> {
+    Ok(Json(topic_resource(&links, state.broker.cluster().topic(&topic)?)))
 }
 
 /// Increases a topic's partition count.
@@ -192,7 +226,7 @@ pub(super) async fn show(
         TopicPath,
     ),
     request_body = UpdatePartitionCountRequest,
-    responses((status = 200, description = "A KafkaTopic", body = Value))
+    responses((status = 200, description = "A KafkaTopic", body = serde_json::Value))
 )]
 pub(super) async fn alter(
     State(state): State<HttpState>,
@@ -200,7 +234,7 @@ pub(super) async fn alter(
     links: Links,
     TopicPath(topic): TopicPath,
     JsonBody(change): JsonBody<UpdatePartitionCountRequest>,
-) -> Result<Json<Value>, Error> {
+) -> Result<Json<TopicResource>, Error> {
     let deadline = state.deadline(None)?;
     let count = change.partitions_count;
     state.broker.cluster().check_growth(&topic, count)?;
@@ -208,7 +242,7 @@ pub(super) async fn alter(
     state.broker.guard().admit_as_in_kafka(growth, principal.permissions()).await?;
     let summary =
         state.broker.add_partitions(principal.requester(), (&topic, count), None, deadline).await?;
-    Ok(Json(topic_resource(&links, &summary)))
+    Ok(Json(topic_resource(&links, summary)))
 }
 
 /// Deletes a topic and all its records.
