@@ -80,6 +80,15 @@ fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Box<RawValue>>,
     Box::deserialize(field).map(Some)
 }
 
+impl KeptPage {
+    /// Returns whether `offset` is at most one page's length after the page. Transaction markers,
+    /// compaction and records without a schema leave gaps in a partition that is read in sequence.
+    fn is_followed_by(&self, offset: i64) -> bool {
+        let end = self.page.next_offset;
+        (0..=end - self.start).contains(&(offset - end))
+    }
+}
+
 impl Decoder {
     pub(super) fn new(client: &Client) -> Self {
         Self { client: client.clone(), pages: BTreeMap::new() }
@@ -111,7 +120,7 @@ impl Decoder {
     ) -> Result<Option<&PageRecord>, Failure> {
         let last = self.pages.get(&at);
         if !last.is_some_and(|last| (last.start..last.page.next_offset).contains(&offset)) {
-            let in_sequence = last.filter(|last| last.page.next_offset == offset);
+            let in_sequence = last.filter(|last| last.is_followed_by(offset));
             let records_max =
                 in_sequence.map_or(PAGE_RECORDS_MIN, |last| last.records_max * PAGE_GROWTH);
             let Some(page) = self.read(&at, offset, records_max.min(PAGE_RECORDS_MAX)).await?

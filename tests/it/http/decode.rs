@@ -300,6 +300,25 @@ async fn a_decoded_search_fetches_no_match_again() {
 }
 
 #[tokio::test]
+async fn decoded_pages_grow_across_small_gaps() {
+    let node = Node::start(&[]).await;
+    // The first page has four records, so it ends just before a record that needs no decoding.
+    let record = |offset: usize| {
+        base64_record(None, &if offset % 5 == 4 { b"plain".to_vec() } else { framed(1, b"") })
+    };
+    node.create("t", &(0..500).map(record).collect::<Vec<_>>()).await;
+    let (code, stdout, stderr) =
+        node.run_cli(&["consume", "t", "--decode", "--no-follow", "-f", "json"]).await;
+    assert_eq!((code, stdout.lines().count()), (0, 500), "{stderr}");
+    let metrics = node.get("/metrics", "*/*").await.text().await.unwrap();
+    let labels = ["duration_seconds_count", "/partitions/{partition}/records", "GET"];
+    let lines = metrics.lines().filter(|line| labels.iter().all(|label| line.contains(label)));
+    let reads: u64 =
+        lines.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum();
+    assert!((1..=10).contains(&reads), "{reads} reads");
+}
+
+#[tokio::test]
 async fn json_values_are_returned_as_json_and_a_registry_is_optional() {
     let node = Node::start(&[]).await;
     let deep = "[".repeat(200) + &"]".repeat(200);
