@@ -144,8 +144,9 @@ impl Decoder {
         start: i64,
         records_max: u64,
     ) -> Result<Option<KeptPage>, Failure> {
-        let query =
-            format!("offset={start}&max_records={records_max}&read=linearizable&decode=schema");
+        // The consumer has applied its isolation level. The page must have every record it returned.
+        let options = "read=linearizable&isolation=uncommitted&decode=schema";
+        let query = format!("offset={start}&max_records={records_max}&{options}");
         let call = Call::get(format!("/v1/topics/{topic}/partitions/{partition}/records?{query}"));
         match self.client.call(&call).await {
             Ok(response) => {

@@ -1,5 +1,6 @@
 //! Reads of partitions that have open, aborted and committed transactions.
 
+use crate::harness::cli::ottla;
 use crate::harness::embedded::events::EventReader;
 use crate::harness::embedded::{Client, Cluster, HttpServer, eventually, header};
 use crate::harness::http::{Poller, send, values};
@@ -151,5 +152,26 @@ async fn markers_do_not_end_a_long_poll_and_leave_no_lag() {
         .await;
     drop(stream);
     server.stop().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_uncommitted_consumer_decodes_aborted_and_open_records() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client(0);
+    client.create_topic("t", json!({ "partitions": 1 })).await;
+    let schema = client.request(Method::POST, "/subjects/s/versions");
+    assert_eq!(send(schema.json(&json!({"schema": r#""long""#}))).await.0, 200);
+    let mut producer = TransactionalProducer::start(&cluster, "p").await;
+    producer.produce("t", 0, &["\0\0\0\0\u{1}\u{2}"]).await;
+    producer.abort().await;
+    stable_page(&client, "t", 0).await;
+    producer.produce("t", 0, &["\0\0\0\0\u{1}\u{4}"]).await;
+
+    let mut command = tokio::process::Command::from(ottla());
+    command.args(["consume", "t", "--decode", "--isolation=uncommitted", "-n", "2"]);
+    let output = command.env("OTTLA_SERVER", cluster.address(0).to_string()).output();
+    let output = output.await.unwrap();
+    assert_eq!(output.stdout, b"1\n2\n", "{}", String::from_utf8_lossy(&output.stderr));
     cluster.stop().await;
 }
