@@ -131,8 +131,7 @@ async fn next_page(reader: &Reader, client: &Client, output: &mut Output) -> Res
 }
 
 fn format_event(event: &EventView) -> String {
-    let time = Timestamp::from_millisecond(event.at_ms)
-        .map_or_default(|time| format!("{time:.3}"));
+    let time = Timestamp::from_millisecond(event.at_ms).map_or_default(|time| format!("{time:.3}"));
     format!("{time:<24}  {:<15}  {}", event.kind, escape_line(&event.text))
 }
 

@@ -19,7 +19,6 @@ use server::{Cause, Failure, Server};
 use server_core::config::{Config, KafkaListener, LIVE, LiveConfig, LogFormat, SettingsFile};
 use server_core::memory::{MemoryBudgets, MemoryLimit};
 use server_core::tier::ObjectStore;
-use std::convert::Infallible;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -183,8 +182,7 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
     if let Some(Failure { why: reason, cause: Cause::Disk(fault) }) = &failure {
         // Skip the graceful shutdown, whose writes would fail too. Peers notice the exit
         // immediately.
-        report_fatal(reason, fault_exit(*fault));
-        exit_immediately(fault_exit(*fault));
+        exit_immediately(reason, fault_exit(*fault));
     }
     if pod.is_some() {
         let config = server.live().current();
@@ -231,8 +229,7 @@ fn limit_shutdown(limit: Duration) {
     let watchdog = std::thread::Builder::new().name("shutdown-limit".to_owned()).spawn(move || {
         #[expect(clippy::disallowed_methods, reason = "the runtime's timers may be blocked")]
         std::thread::sleep(limit);
-        report_fatal(&format!("shutdown failed: it took over {limit:?}"), Exit::Failed);
-        exit_immediately(Exit::Failed);
+        exit_immediately(&format!("shutdown failed: it took over {limit:?}"), Exit::Failed);
     });
     if let Err(error) = watchdog {
         tracing::warn!(%error, "cannot limit the time of the shutdown");
@@ -304,7 +301,8 @@ fn fault_exit(fault: Fault) -> Exit {
 }
 
 #[expect(clippy::exit, reason = "destructors would write to the failed disk")]
-fn exit_immediately(exit: Exit) -> ! {
+fn exit_immediately(reason: &str, exit: Exit) -> ! {
+    let _code = report_fatal(reason, exit);
     std::process::exit(exit.code().into())
 }
 
@@ -380,7 +378,7 @@ async fn follow_settings(
     mut hangups: Signal,
     file: Option<&Path>,
     is_pod: bool,
-) -> Infallible {
+) -> ! {
     let live = server.live();
     let mut changes = live.subscribe();
     loop {

@@ -2,7 +2,6 @@
 //! does not run under systemd.
 
 use sd_notify::{NotifyState, notify, watchdog_enabled};
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -24,8 +23,8 @@ fn send_state(state: NotifyState<'_>) {
 
 /// Sends watchdog pings three times per watchdog timeout, so that systemd restarts a server that
 /// hangs.
-pub(crate) async fn ping_watchdog() -> Infallible {
-    let Some(timeout) = watchdog_enabled() else { return std::future::pending().await };
+pub(crate) async fn ping_watchdog() -> ! {
+    let Some(timeout) = watchdog_enabled() else { std::future::pending::<!>().await };
     loop {
         send_state(NotifyState::Watchdog);
         sleep((timeout / 3).max(Duration::from_millis(1))).await;

@@ -18,7 +18,6 @@ use super::peer::{DialTarget, Peer};
 use super::tls::{self, PeerTls, Secured};
 use super::wire::{self, FrameReader, FrameWriter};
 use futures::future::join_all;
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -234,7 +233,7 @@ async fn write_requests(
     calls: &PendingCalls,
     mut writer: FrameWriter,
     interval: Duration,
-) -> io::Result<Infallible> {
+) -> io::Result<!> {
     loop {
         let frame = timeout(interval, calls.take_frame()).await;
         writer.write(frame.unwrap_or_default()).await?;
@@ -245,7 +244,7 @@ async fn read_replies(
     local: &LocalNodeContext,
     calls: &PendingCalls,
     mut reader: FrameReader,
-) -> io::Result<Infallible> {
+) -> io::Result<!> {
     let idle_timeout = local.limits.idle_timeout;
     let mut is_draining = false;
     loop {

@@ -30,7 +30,6 @@ use super::wire::{self, FrameReader, FrameWriter, acquire_permits};
 use bytes::Bytes;
 use futures::FutureExt;
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::future::ready;
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -173,7 +172,7 @@ struct RequestReceiver {
 }
 
 impl RequestReceiver {
-    async fn read_requests(&self, mut reader: FrameReader) -> io::Result<Infallible> {
+    async fn read_requests(&self, mut reader: FrameReader) -> io::Result<!> {
         loop {
             while let Some(messages) = reader.next_frame()? {
                 for message in messages {
@@ -281,7 +280,7 @@ async fn write_replies(
     pending: &AtomicUsize,
     mut writer: FrameWriter,
     mut sends_go_away: bool,
-) -> io::Result<Infallible> {
+) -> io::Result<!> {
     let heartbeat = local.limits.idle_timeout / HEARTBEATS_PER_IDLE_TIMEOUT;
     let mut carried_over: Option<Reply> = None;
     loop {

@@ -190,8 +190,7 @@ fn paired_values(before: &Value, after: &Value, paths: &[&str]) -> Vec<(String, 
         let current = select(after, path);
         for (name, after) in current {
             let position = previous.iter().position(|(other, _)| *other == name);
-            let before =
-                position.map_or_default(|position| previous.swap_remove(position).1);
+            let before = position.map_or_default(|position| previous.swap_remove(position).1);
             pairs.push((name, before, after));
         }
         previous.sort_by(|one, other| one.0.cmp(&other.0));

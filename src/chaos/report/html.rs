@@ -93,7 +93,13 @@ fn faults(report: &Report) -> Markup {
                     td.number { (clock(fault.at)) }
                     td { (escape_line(&fault.description)) }
                     td.number { (fault.affected_requests) }
-                    td.number { (fault.failover_ms.map_or_default(seconds)
+                    td.number { (fault.failover_ms.map_or_default(seconds)) }
+                    td.number { (fault.resumed_after_ms.map_or_default(seconds)) }
+                }
+            }
+        }
+        p.muted { "Both durations count from the start of the fault." }
+    }
 }
 
 fn output(title: &str, text: &str) -> Markup {

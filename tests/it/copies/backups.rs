@@ -232,7 +232,7 @@ async fn topic_and_group_churn_fails_no_command() {
     source.run_ok("topic create t").await;
     source.produce("t", 0, "k=1").await;
     let churn = async {
-        for number in 0.. {
+        for number in 0..u32::MAX {
             let name = format!("brief-{number}");
             source.call(&format!("PUT /v1/topics/{name}"), json!({})).await;
             source.produce(&name, 0, "k=1").await;

@@ -8,7 +8,6 @@
 //!
 //! `COPY_SEEDS=FIRST..END` chooses other seeds. `.ci/nightly copies` runs many, and checks that
 //! planted bugs are found.
-#![expect(clippy::print_stdout, reason = "the output of a failed test lists its steps")]
 
 use super::site::{COMPACTED, CommandOutput, Site, Topic, age_files, backup_dir};
 use crate::harness::eventually;

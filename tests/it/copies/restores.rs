@@ -195,6 +195,28 @@ async fn a_restore_advances_only_the_groups_and_queues_that_nobody_has_rewound()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restore_does_not_bring_back_a_group_that_was_deleted_in_the_target() {
+    let (source, target) = Site::pair().await;
+    let (_dir, location) = backup_dir();
+    let restore = format!("backup restore {location}");
+    let back_up_at = async |offset: u64| {
+        source.produce("t", 0, "a=1 b=2 c=3").await;
+        source.commit("g", "t", 0, offset).await;
+        source.run_ok(&format!("backup create {location}")).await;
+    };
+    source.run_ok("topic create t -p 1").await;
+    back_up_at(2).await;
+    target.run_ok(&restore).await;
+    target.call("DELETE /v1/groups/g?accept_loss=true", Value::Null).await;
+
+    target.run_failing(&restore, 5, "group g").await;
+    back_up_at(5).await;
+    target.run_failing(&restore, 5, "group g").await;
+    target.run_ok(&format!("{restore} --rewind-groups")).await;
+    assert_eq!(target.get("/v1/groups/g/offsets").await["offsets"][0]["offset"], 5);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_export_carries_the_metadata_of_commits() {
     let (source, target) = Site::pair().await;
     let (dir, _) = backup_dir();

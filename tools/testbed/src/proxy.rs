@@ -1,6 +1,5 @@
 //! The listening side of every proxy.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -76,7 +75,7 @@ impl Port {
         }
     }
 
-    async fn accept<F>(&mut self, serve: &mut impl FnMut(TcpStream) -> F) -> Infallible
+    async fn accept<F>(&mut self, serve: &mut impl FnMut(TcpStream) -> F) -> !
     where
         F: Future + Send + 'static,
     {

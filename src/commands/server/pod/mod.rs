@@ -27,7 +27,6 @@ use serde::{Deserialize, Serialize};
 use server::Server;
 use server_core::config::{Config, InitialMember, InvalidFlag, KafkaListener};
 use server_core::memory::MemoryLimit;
-use std::convert::Infallible;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -173,7 +172,7 @@ impl Pod {
     }
 
     /// Labels the volume, and keeps the roster current for the lifetime of the node.
-    pub(super) async fn publish(&self, server: &Server) -> Infallible {
+    pub(super) async fn publish(&self, server: &Server) -> ! {
         // Only a node that has started is sure that the data is its own.
         if !self.is_labelled {
             self.write_label(false).await;

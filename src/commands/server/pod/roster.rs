@@ -18,7 +18,6 @@ use raft::NodeId;
 use server::Server;
 use server_core::metadata::Image;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -111,7 +110,7 @@ impl Roster {
 }
 
 /// Copies the membership from the metadata to the roster.
-pub(super) async fn publish(api: &Api, names: &Names, server: &Server) -> Infallible {
+pub(super) async fn publish(api: &Api, names: &Names, server: &Server) -> ! {
     let mut published = Roster::default();
     let mut published_at = Instant::now();
     loop {

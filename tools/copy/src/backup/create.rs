@@ -305,8 +305,7 @@ impl<'a> Backup<'a> {
                 backup.add_tiered_topic(cluster, &topic, moment.as_ref()).await;
                 continue;
             }
-            let saved =
-                previous.remove(&topic.id).map_or_default(|topic| topic.partitions);
+            let saved = previous.remove(&topic.id).map_or_default(|topic| topic.partitions);
             let jobs = partition_jobs(cluster, &topic, moment.as_ref(), saved, may_lack_schemas);
             backup.topics.insert(topic.name.to_string(), (topic.id, jobs));
         }

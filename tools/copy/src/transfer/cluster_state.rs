@@ -208,8 +208,7 @@ impl ClusterWideStatePlan {
         removals.retain_by_name(desired, false);
         removals.retain_by_name(removable, true);
         if let Some(user) = &target.user {
-            let roles =
-                current.users.get(user).map_or_default(|user| user.roles.as_slice());
+            let roles = current.users.get(user).map_or_default(|user| user.roles.as_slice());
             let own_principals: Vec<String> = roles
                 .iter()
                 .map(|role| format!("Role:{role}"))

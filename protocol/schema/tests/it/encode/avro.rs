@@ -216,7 +216,7 @@ fn a_record_whose_decoded_form_is_too_deep_is_rejected() {
             match result {
                 Ok(_) => assert!(is_accepted),
                 Err(error) => {
-                    assert!(!is_accepted && error.to_string().contains("levels"), "{error}")
+                    assert!(!is_accepted && error.to_string().contains("levels"), "{error}");
                 }
             }
         }
