@@ -63,7 +63,7 @@ pub use clock::Clock;
 pub use commit::CommitStep;
 pub use counters::Counters;
 pub use durations::{DURATION_BOUNDS_US, DurationCounts, Durations};
-pub use engine::batches::{BATCH_OVERHEAD_BYTES, CACHED_READ_BYTES_MAX, ReadPlan};
+pub use engine::batches::{BATCH_OVERHEAD_BYTES, CACHED_READ_BYTES_MAX, ExactPart, ReadPlan};
 pub use entry::{Entry, EntryKind, Header, Marker, StoredEntry};
 pub use fault::Fault;
 pub use finding::Finding;

@@ -280,7 +280,7 @@ impl KafkaClient {
             };
             match ErrorCode(partition.error_code) {
                 ErrorCode::NONE => {
-                    return decode_page(&partition.records.0, from, records_max, state);
+                    return decode_page(&partition.records.chunks, from, records_max, state);
                 }
                 ErrorCode::OFFSET_OUT_OF_RANGE => {
                     let ReportedState { log_start, high_watermark, .. } = state;

@@ -44,12 +44,13 @@ impl RequestHeader {
         if self.version >= api.flexible {
             0i8.write(&mut output);
         }
-        build_frame(output.finish(), body)
+        build_frame(output.finish(), body, 0)
     }
 
     /// Encodes the response frame for this request: the length prefix, the response header and
     /// `body`.
-    pub fn respond(&self, body: Vec<Bytes>) -> Vec<Bytes> {
+    /// Its length includes the [`streamed_bytes`](super::Batches::streamed_bytes) of the body.
+    pub fn respond(&self, body: Vec<Bytes>, streamed_bytes: usize) -> Vec<Bytes> {
         let mut output = Output::new(self.version, false);
         self.correlation_id.write(&mut output);
         // An `ApiVersions` response never has a flexible header, because the client does not know
@@ -58,12 +59,12 @@ impl RequestHeader {
         if is_flexible && self.key != api_versions::Request::KEY {
             0i8.write(&mut output);
         }
-        build_frame(output.finish(), body)
+        build_frame(output.finish(), body, streamed_bytes)
     }
 }
 
-fn build_frame(header: Vec<Bytes>, body: Vec<Bytes>) -> Vec<Bytes> {
-    let bytes: usize = header.iter().chain(&body).map(Bytes::len).sum();
+fn build_frame(header: Vec<Bytes>, body: Vec<Bytes>, streamed_bytes: usize) -> Vec<Bytes> {
+    let bytes = header.iter().chain(&body).map(Bytes::len).sum::<usize>() + streamed_bytes;
     let length = i32::try_from(bytes).expect("a message is below 2 GiB").to_be_bytes();
     let mut first = BytesMut::from(&length[..]);
     for chunk in header {

@@ -482,24 +482,46 @@ impl<T: Field> Field for Nullable<T> {
 
 /// A sequence of record batches, each exactly as stored in the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Batches(pub Vec<Bytes>);
+pub struct Batches {
+    /// The batches that are in memory.
+    pub chunks: Vec<Bytes>,
+    /// The size of further batches, which the sender reads while it sends the message. An empty
+    /// chunk marks their place in the encoding.
+    pub streamed_bytes: usize,
+}
+
+impl Batches {
+    /// Returns the size of all batches.
+    pub fn bytes(&self) -> usize {
+        self.chunks.iter().map(Bytes::len).sum::<usize>() + self.streamed_bytes
+    }
+}
+
+impl FromIterator<Bytes> for Batches {
+    fn from_iter<I: IntoIterator<Item = Bytes>>(chunks: I) -> Self {
+        Self { chunks: chunks.into_iter().collect(), streamed_bytes: 0 }
+    }
+}
 
 impl Field for Batches {
     fn read(input: &mut Input) -> Result<Self, Malformed> {
-        let bytes = Option::<Bytes>::read(input)?.unwrap_or_default();
-        Ok(Self(if bytes.is_empty() { Vec::new() } else { vec![bytes] }))
+        Ok(Option::<Bytes>::read(input)?.into_iter().filter(|bytes| !bytes.is_empty()).collect())
     }
 
     fn write(&self, output: &mut Output) {
-        output.write_length(Some(self.0.iter().map(Bytes::len).sum()), false);
-        for batch in &self.0 {
+        output.write_length(Some(self.bytes()), false);
+        for batch in &self.chunks {
             output.write_bytes(batch);
+        }
+        if self.streamed_bytes > 0 {
+            output.flush_buffer();
+            output.chunks.push(Bytes::new());
         }
     }
 
     #[cfg(test)]
     fn sample(sampler: &mut Sampler) -> Self {
-        Self(vec![vec![7; 1 + usize::from(bool::sample(sampler))].into()])
+        Self::from_iter([vec![7; 1 + usize::from(bool::sample(sampler))].into()])
     }
 }
 
@@ -546,10 +568,10 @@ mod tests {
             let strings = vec![Some("topic".to_owned()), None, Some(String::new())];
             let mut input = Input::new(encoded(&strings, flexible), 0, flexible);
             assert_eq!(Vec::<Option<String>>::read(&mut input), Ok(strings));
-            let large = Batches(vec![vec![7; SHARED_BYTES_MIN].into(), vec![8; 3].into()]);
+            let large = Batches::from_iter([vec![7; SHARED_BYTES_MIN].into(), vec![8; 3].into()]);
             let mut input = Input::new(encoded(&large, flexible), 0, flexible);
-            let joined: Bytes = large.0.concat().into();
-            assert_eq!(Batches::read(&mut input), Ok(Batches(vec![joined])));
+            let joined: Bytes = large.chunks.concat().into();
+            assert_eq!(Batches::read(&mut input), Ok(Batches::from_iter([joined])));
             assert!(input.rest().is_empty());
         }
     }
@@ -568,7 +590,7 @@ mod tests {
     fn a_large_value_is_not_copied() {
         let batch = Bytes::from(vec![1; SHARED_BYTES_MIN]);
         let mut output = Output::new(0, true);
-        Batches(vec![batch.clone()]).write(&mut output);
+        Batches::from_iter([batch.clone()]).write(&mut output);
         assert!(output.finish().iter().any(|chunk| chunk.as_ptr() == batch.as_ptr()));
     }
 

@@ -100,9 +100,9 @@ pub use replicas::EndCopied;
 pub use replicas::KeyedRequest;
 pub use replicas::ReadSource;
 pub use replicas::{
-    Append, AppendOptions, AppendResult, Durability, Fetch, Fetched, Idempotence,
-    LocalAppendResult, LocalPartition, LocalProduce, LocalRead, NewRecord, Produce, Produced,
-    ReadLimits, RecordResult, Replicas, StartedAppend,
+    Append, AppendOptions, AppendResult, Backlog, Durability, Fetch, Fetched, Idempotence,
+    LocalAppendResult, LocalFetched, LocalPartition, LocalProduce, LocalRead, NewRecord, Produce,
+    Produced, ReadLimits, RecordResult, Replicas, StartedAppend,
 };
 pub use routing::{LeaderRequirement, Leaders, NotServed};
 pub use schemas::{SchemaTopicOwner, Schemas};

@@ -15,6 +15,7 @@
 //!                           are available
 //!   plan                 ── finds the size of a read, and loads it within its reserved memory
 //!   read                 ── waits for batches, and reads them
+//!   streamed             ── reads a backlog in pieces while its response is sent
 //!   remote_reads         ── reads the records that were evicted to the tier
 //!   tiering              ── builds the objects of the tier, and checks them
 //!   machine, state       ── the replicated state other than records, and its checkpoints
@@ -46,6 +47,7 @@ mod remote_reads;
 mod repair_tests;
 pub mod stand_ins;
 mod state;
+mod streamed;
 mod tiering;
 mod transactional_append;
 mod transactions;
@@ -61,8 +63,9 @@ pub use lookup::EpochEnd;
 pub use lookup::epoch_starts;
 pub use machine::encode_queue_command;
 pub use machine::{Command, PartitionMachine};
-pub use plan::{LoadedRead, PlannedRead};
+pub use plan::{Load, LoadedRead, PlannedRead};
 pub use state::{CompactionDecisions, PartitionState};
+pub use streamed::StreamedRead;
 pub use tiering::{Loss, Unconfirmed};
 pub use transactional_append::Enlistment;
 pub use transactions::{OPEN_TRANSACTIONS_MAX, OpenTransaction, PartitionTransactions};

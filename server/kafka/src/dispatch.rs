@@ -12,6 +12,7 @@ use super::state::Client;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use protocol::kafka::{self as api, ApiRow, Request, RequestHeader, encode, find_api};
+use server_broker::Backlog;
 use server_core::client_limits::{MemoryReservation, timed};
 use std::future::ready;
 use std::pin::pin;
@@ -26,9 +27,11 @@ const RESERVE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// An encoded response. It is empty if the client expects none.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct EncodedResponse {
     bytes: Vec<Bytes>,
+    /// The batches that take the place of the empty chunks.
+    backlogs: Vec<Backlog>,
     /// The memory of the client and of the node, held until the response is written.
     reservations: Option<[MemoryReservation; 2]>,
     /// The request's timing, which is completed when the response is written.
@@ -37,7 +40,7 @@ pub(super) struct EncodedResponse {
 
 impl EncodedResponse {
     pub(super) fn write(self, buffers: &mut ResponseBuffers) {
-        buffers.extend(self.bytes, self.reservations.into_iter().flatten());
+        buffers.extend(self.bytes, self.backlogs, self.reservations.into_iter().flatten());
         buffers.push_timing(self.timing);
     }
 }
@@ -111,7 +114,11 @@ async fn respond(
     let started = Instant::now();
     let received = body.len();
     client.first_client_id.get_or_init(|| header.client_id.clone().unwrap_or_default());
+    let mut backlogs = Vec::new();
     let response = match header.key {
+        api::fetch::Request::KEY => {
+            Box::pin(handle_fetch(client, header.version, body, &mut backlogs)).await?
+        }
         api::produce::Request::KEY => {
             match handle_produce(client, header.version, body, order).await? {
                 Some(response) => response,
@@ -124,17 +131,23 @@ async fn respond(
     if header.key == api::sasl_authenticate::Request::KEY {
         client.audit_login();
     }
-    let framed = header.respond(response);
-    let sent = framed.iter().map(Bytes::len).sum();
+    let streamed_bytes = backlogs.iter().map(Backlog::bytes).sum();
+    let framed = header.respond(response, streamed_bytes);
+    let sent = framed.iter().map(Bytes::len).sum::<usize>() + streamed_bytes;
     client.state.metrics.record_request(name, received, sent, started.elapsed());
     // This replaces the reservation of a fetch. It never waits, so that consumers cannot delay the
     // acknowledgements of producers.
     let outgoing = client.state.outgoing.charge(sent);
     let reservation = reserve_memory(client, sent).await?;
-    Ok(EncodedResponse { bytes: framed, reservations: Some([reservation, outgoing]), timing: None })
+    Ok(EncodedResponse {
+        bytes: framed,
+        backlogs,
+        reservations: Some([reservation, outgoing]),
+        timing: None,
+    })
 }
 
-/// Returns the handler future for any request except `Produce` and `ApiVersions`.
+/// Returns the handler future for any request except `Produce`, `Fetch` and `ApiVersions`.
 fn handle(client: &Client, key: i16, version: i16, body: Bytes) -> HandlerFuture<'_> {
     handlers! { client, key, version, body;
         uncounted {
@@ -142,7 +155,6 @@ fn handle(client: &Client, key: i16, version: i16, body: Bytes) -> HandlerFuture
             sasl_authenticate => sasl::authenticate,
             describe_quorum => cluster::describe_quorum,
         }
-        fetch => fetch::fetch,
         list_offsets => offsets::list_offsets,
         offset_for_leader_epoch => offsets::epoch_end_offsets,
         delete_records => offsets::delete_records,
@@ -198,6 +210,21 @@ fn handle(client: &Client, key: i16, version: i16, body: Bytes) -> HandlerFuture
         alter_share_group_offsets => share::offsets::alter_offsets,
         delete_share_group_offsets => share::offsets::delete_offsets,
     }
+}
+
+/// Handles a `Fetch` request, and sets the `backlogs` that its response streams.
+async fn handle_fetch(
+    client: &Client,
+    version: i16,
+    body: Bytes,
+    backlogs: &mut Vec<Backlog>,
+) -> Result<Vec<Bytes>, CloseReason> {
+    let request = api::fetch::Request::decode(body, version)?;
+    let ((mut response, streamed), busy) =
+        timed(pin!(fetch::fetch(client, version, request))).await;
+    *backlogs = streamed;
+    response.throttle_time_ms = response.throttle_time_ms.max(client.charge_time(busy));
+    Ok(encode(&response, version, version >= api::fetch::Request::FLEXIBLE))
 }
 
 /// Handles a `Produce` request. Returns `None` if the client expects no response.

@@ -239,7 +239,7 @@ impl FetchSession {
         let mut is_reported = |data: &PartitionData| {
             let (key, watcher) = selected.next().expect("each selected partition has one result");
             let partition = self.partitions.get_mut(&key).expect("it is in the session");
-            let has_records = !data.records.0.is_empty();
+            let has_records = data.records.bytes() > 0;
             if let Some(watcher) = watcher {
                 partition.is_parked = true;
                 self.watchers.push(watcher.map(|()| key).boxed());

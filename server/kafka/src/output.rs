@@ -3,6 +3,7 @@
 use super::close_reason::CloseReason;
 use super::measure::RequestTiming;
 use bytes::{Buf, Bytes};
+use server_broker::{Backlog, Replicas};
 use server_core::client_limits::MemoryReservation;
 use server_core::memory::ReadMemory;
 use std::collections::VecDeque;
@@ -18,9 +19,11 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 const PROGRESS_BYTES: usize = 64 << 10;
 
 /// A queue of response buffers for vectored writes.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct ResponseBuffers {
     bytes: VecDeque<Bytes>,
+    /// The batches that are still to be read, each with the chunks that follow it.
+    backlogs: VecDeque<(Backlog, VecDeque<Bytes>)>,
     /// The memory reservations, held until all buffers are written.
     reservations: Vec<MemoryReservation>,
     /// The timings of the requests whose responses are queued.
@@ -30,16 +33,27 @@ pub(super) struct ResponseBuffers {
 
 impl ResponseBuffers {
     pub(super) fn new(read_memory: Arc<ReadMemory>) -> Self {
-        Self { bytes: VecDeque::new(), reservations: Vec::new(), timings: Vec::new(), read_memory }
+        Self { read_memory, ..Self::default() }
     }
 
-    /// Queues a response with its memory reservation.
+    /// Queues a response with its memory reservation. The `backlogs` replace its empty chunks.
     pub(super) fn extend(
         &mut self,
         chunks: Vec<Bytes>,
+        backlogs: Vec<Backlog>,
         reservation: impl IntoIterator<Item = MemoryReservation>,
     ) {
-        self.bytes.extend(chunks.into_iter().filter(|chunk| !chunk.is_empty()));
+        let mut backlogs = backlogs.into_iter();
+        for chunk in chunks {
+            if chunk.is_empty() {
+                self.backlogs.extend(backlogs.next().map(|backlog| (backlog, VecDeque::new())));
+            } else {
+                self.backlogs
+                    .back_mut()
+                    .map_or(&mut self.bytes, |last| &mut last.1)
+                    .push_back(chunk);
+            }
+        }
         self.reservations.extend(reservation);
     }
 
@@ -53,8 +67,32 @@ impl ResponseBuffers {
         self.timings.drain(..)
     }
 
-    /// Writes and flushes all queued responses.
+    /// Writes and flushes all queued responses, and reads their backlogs from `replicas`.
     pub(super) async fn write_to(
+        &mut self,
+        stream: &mut (impl AsyncWrite + Unpin),
+        replicas: &Replicas,
+    ) -> Result<(), CloseReason> {
+        while let Some((mut backlog, following)) = self.backlogs.pop_front() {
+            while let Some(piece) = Box::pin(replicas.read_backlog(&mut backlog))
+                .await
+                .map_err(CloseReason::Unreadable)?
+            {
+                self.bytes.extend(piece);
+                if backlog.bytes() > 0 {
+                    self.write_chunks(stream).await?;
+                }
+            }
+            self.bytes.extend(following);
+            self.write_chunks(stream).await?;
+        }
+        self.write_chunks(stream).await?;
+        self.reservations.clear();
+        Ok(())
+    }
+
+    /// Writes and flushes the chunks that are in memory.
+    async fn write_chunks(
         &mut self,
         stream: &mut (impl AsyncWrite + Unpin),
     ) -> Result<(), CloseReason> {
@@ -79,7 +117,6 @@ impl ResponseBuffers {
         }
         // With TLS, the last bytes may still be buffered.
         timeout_at(deadline, stream.flush()).await.map_err(|_elapsed| CloseReason::TimedOut)??;
-        self.reservations.clear();
         Ok(())
     }
 }
@@ -126,12 +163,12 @@ mod tests {
     async fn all_chunks_are_written_in_order() {
         let mut buffers = ResponseBuffers::default();
         let sent = vec![Bytes::from_static(b"ab"), Bytes::new(), Bytes::from_static(b"cde")];
-        buffers.extend(sent, None);
+        buffers.extend(sent, Vec::new(), None);
         assert_eq!(buffers.remaining(), 5);
         buffers.advance(3);
         assert_eq!(buffers.chunk(), b"de");
         let mut written = Vec::new();
-        buffers.write_to(&mut written).await.unwrap();
+        buffers.write_chunks(&mut written).await.unwrap();
         assert_eq!((written, buffers.remaining()), (b"de".to_vec(), 0));
     }
 }

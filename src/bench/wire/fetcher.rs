@@ -168,7 +168,7 @@ impl Page {
     fn from_kafka(response: &PartitionData, offset: u64) -> Result<Self, FetchFailure> {
         match ErrorCode(response.error_code) {
             ErrorCode::NONE => {
-                let batches = match response.records.0.as_slice() {
+                let batches = match response.records.chunks.as_slice() {
                     [chunk] => chunk.clone(),
                     chunks => chunks.concat().into(),
                 };

@@ -259,7 +259,7 @@ impl Decoder {
             let topic = self.topic(&fetched.topic, fetched.topic_id)?;
             for data in fetched.partitions {
                 add_error(read, data.error_code);
-                for bytes in data.records.0 {
+                for bytes in data.records.chunks {
                     batches::deliver(read, &topic, data.partition_index.cast_unsigned(), bytes)?;
                 }
             }

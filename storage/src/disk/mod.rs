@@ -12,6 +12,7 @@
 //! directory entries only after [`Disk::sync_dir`]. Only a handle that was open during a write is
 //! guaranteed to report that the write failed.
 
+mod buffers;
 mod faulty;
 pub(crate) mod platform;
 mod real;
@@ -20,6 +21,7 @@ pub use faulty::{FaultyDisk, SyncCounts};
 pub use platform::{file_system_name, next_data_range};
 pub use real::RealDisk;
 
+use bytes::Bytes;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -91,7 +93,7 @@ pub trait DiskFile: Send + Sync {
     }
     /// Reads exactly `len` bytes at offset `offset` from the page cache. Returns `None` if that
     /// fails for any reason, or if the file cannot be read without waiting for the disk.
-    fn read_cached(&self, _offset: u64, _len: usize) -> Option<Vec<u8>> {
+    fn read_cached(&self, _offset: u64, _len: usize) -> Option<Bytes> {
         None
     }
     /// Flushes the data to the device, with `fdatasync` on Linux and `F_FULLFSYNC` on macOS.

@@ -1,8 +1,9 @@
 //! The operating system's file system.
 
-use super::{Disk, DiskFile, FileSystemSize, Inodes, platform};
+use super::{Disk, DiskFile, FileSystemSize, Inodes, buffers, platform};
 use crate::waiting::wait_for_disk;
 use crate::{fault, planted, private};
+use bytes::Bytes;
 use rustix::buffer::spare_capacity;
 use rustix::fs::statvfs;
 use rustix::io::{Errno, pread, pwritev};
@@ -178,7 +179,7 @@ impl DiskFile for RealFile {
         })
     }
 
-    fn read_cached(&self, offset: u64, len: usize) -> Option<Vec<u8>> {
+    fn read_cached(&self, offset: u64, len: usize) -> Option<Bytes> {
         if !*self.has_cached_reads.get_or_init(|| platform::enable_cached_reads(&self.file)) {
             return None;
         }
@@ -186,13 +187,13 @@ impl DiskFile for RealFile {
             self.refusals.store(refusals, Ordering::Relaxed);
             return None;
         }
-        // There is no safe wrapper of `preadv2` for uninitialized memory.
-        let mut buffer = vec![0; len];
-        if platform::read_cached(&self.file, offset, &mut buffer).is_ok_and(|read| read == len) {
-            return Some(buffer);
+        let bytes = buffers::filled(len, |buffer| {
+            platform::read_cached(&self.file, offset, buffer).is_ok_and(|read| read == len)
+        });
+        if bytes.is_none() {
+            self.refusals.store(REFUSALS_AFTER_MISS, Ordering::Relaxed);
         }
-        self.refusals.store(REFUSALS_AFTER_MISS, Ordering::Relaxed);
-        None
+        bytes
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -280,7 +281,7 @@ mod tests {
         file.write_all_at(0, &mut [IoSlice::new(b"cached")]).unwrap();
         // This is `None` on a file system without cached reads.
         let hit = file.read_cached(2, 4);
-        assert!(hit.as_ref().is_none_or(|bytes| bytes == b"ched"));
+        assert!(hit.as_ref().is_none_or(|bytes| **bytes == *b"ched"));
         assert_eq!(file.read_cached(2, 5), None);
         for _ in 0..REFUSALS_AFTER_MISS {
             assert_eq!(file.read_cached(2, 4), None);

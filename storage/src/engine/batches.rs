@@ -50,12 +50,33 @@ pub struct ReadPlan {
     first_bytes: usize,
     batches: usize,
     is_full: bool,
+    exact: Option<ExactPart>,
+}
+
+/// The first batches of a plan, whose size is known to the byte.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ExactPart {
+    /// The first offset, at which an entry starts.
+    pub from: Offset,
+    /// The offset after the last entry.
+    pub end: Offset,
+    /// The size of the batches that have records.
+    pub bytes: usize,
 }
 
 impl ReadPlan {
     /// Creates the plan of a read that has found nothing yet.
     pub fn new(from: Offset, below: Offset, bytes_max: usize) -> Self {
-        Self { next: from, below, bytes_max, bytes: 0, first_bytes: 0, batches: 0, is_full: false }
+        Self {
+            next: from,
+            below,
+            bytes_max,
+            bytes: 0,
+            first_bytes: 0,
+            batches: 0,
+            is_full: false,
+            exact: None,
+        }
     }
 
     /// Adds a block of batches that ends at offset `end`, and is stored outside the log.
@@ -67,7 +88,7 @@ impl ReadPlan {
         if span.end <= self.next || self.is_done() {
             return;
         }
-        self.next = span.end;
+        let start = std::mem::replace(&mut self.next, span.end);
         let is_first = self.first_bytes == 0;
         if is_first {
             self.first_bytes = span.bytes;
@@ -81,7 +102,26 @@ impl ReadPlan {
             (true, _) => room,
         };
         self.bytes += taken;
+        if let Some(exact) = &mut self.exact
+            && exact.end == start
+            && span.end <= self.below
+            && taken == span.bytes
+        {
+            (exact.end, exact.bytes) = (span.end, self.bytes);
+        }
         self.batches += span.entries.min(taken / HEADER_BYTES);
+    }
+
+    /// Notes that the next span starts at the next offset, and so has no bytes that the read skips.
+    pub(crate) fn start_exactly(&mut self) {
+        if self.bytes == 0 && self.exact.is_none() {
+            self.exact = Some(ExactPart { from: self.next, end: self.next, bytes: 0 });
+        }
+    }
+
+    /// Returns the part of the read that ends at a boundary of the index, if it also starts at one.
+    pub fn exact(&self) -> Option<ExactPart> {
+        self.exact
     }
 
     /// Allows for a first batch of `bytes`.
@@ -270,5 +310,28 @@ mod tests {
         assert_eq!(plan.memory(), 4000 + 40 * BATCH_OVERHEAD_BYTES);
         assert_eq!(plan.bytes_within(usize::MAX), 4000);
         assert_eq!(plan.bytes_within(plan.memory() / 4), 1000);
+    }
+
+    #[test]
+    fn the_exact_part_has_only_whole_spans_within_the_limits() {
+        // Each span has ten offsets, in the given number of entries.
+        for (case, spans, below, bytes_max, expected) in [
+            ("all fit", vec![(100, 2), (100, 1)], 20, 200, (20, 200)),
+            ("the limit is within a span", vec![(100, 2), (100, 2), (1, 1)], 30, 150, (10, 100)),
+            ("the range ends within a span", vec![(100, 2), (100, 2)], 15, 900, (10, 100)),
+            ("the first batch exceeds the limit", vec![(900, 1), (100, 1)], 20, 1, (10, 900)),
+            ("the first span exceeds the limit", vec![(900, 2)], 10, 1, (0, 0)),
+            ("emptied batches come first", vec![(0, 5), (100, 1)], 20, 900, (20, 100)),
+        ] {
+            let mut plan = ReadPlan::new(Offset::ZERO, Offset::new(below), bytes_max);
+            plan.start_exactly();
+            for (number, (bytes, entries)) in (1..).zip(spans) {
+                plan.add(Span { end: Offset::new(10 * number), bytes, entries });
+                // A later segment starts exactly, too.
+                plan.start_exactly();
+            }
+            let exact = plan.exact().unwrap();
+            assert_eq!((exact.end.get(), exact.bytes), expected, "{case}");
+        }
     }
 }

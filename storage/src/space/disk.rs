@@ -6,6 +6,7 @@
 
 use super::DiskSpaceMonitor;
 use crate::disk::{Disk, DiskFile, FileSystemSize};
+use bytes::Bytes;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -93,7 +94,7 @@ impl DiskFile for ReservedFile {
         self.file.read_to_vec(position, len)
     }
 
-    fn read_cached(&self, position: u64, len: usize) -> Option<Vec<u8>> {
+    fn read_cached(&self, position: u64, len: usize) -> Option<Bytes> {
         self.file.read_cached(position, len)
     }
 

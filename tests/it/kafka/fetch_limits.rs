@@ -37,7 +37,7 @@ async fn fetch(
     }
     let response = connection.call(FETCH, &request).await;
     let partitions = response.responses[0].partitions.iter();
-    partitions.map(|partition| partition.records.0.concat().len() / 100_000).collect()
+    partitions.map(|partition| partition.records.chunks.concat().len() / 100_000).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]

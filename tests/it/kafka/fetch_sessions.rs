@@ -107,7 +107,7 @@ fn partitions_of(response: Response) -> impl Iterator<Item = (Key, PartitionData
 }
 
 fn batches_of(data: &PartitionData) -> Vec<RecordBatch> {
-    let bytes = data.records.0.concat();
+    let bytes = data.records.chunks.concat();
     if bytes.is_empty() { Vec::new() } else { RecordBatch::split_stored(bytes.into()).unwrap() }
 }
 

@@ -6,7 +6,7 @@ use protocol::kafka::fetch::{AbortedTransaction, PartitionData};
 use std::collections::BTreeSet;
 
 pub fn batches(data: &PartitionData) -> Vec<RecordBatch> {
-    RecordBatch::split_stored(data.records.0.concat().into()).unwrap()
+    RecordBatch::split_stored(data.records.chunks.concat().into()).unwrap()
 }
 
 /// Returns the batches whose records a consumer delivers. Panics if that depends on the client.

@@ -80,6 +80,18 @@ impl Connection {
         response
     }
 
+    /// Waits until a response starts, and returns the size that it announces.
+    pub async fn receive_length(&mut self) -> usize {
+        timeout(DEADLINE, self.stream.read_u32()).await.unwrap().unwrap() as usize
+    }
+
+    /// Returns the next `length` bytes, or fewer if the broker closes the connection.
+    pub async fn receive_up_to(&mut self, length: usize) -> Vec<u8> {
+        let (mut bytes, mut body) = (Vec::new(), (&mut self.stream).take(length as u64));
+        timeout(DEADLINE, body.read_to_end(&mut bytes)).await.unwrap().unwrap();
+        bytes
+    }
+
     /// Returns whether the broker responds to a request instead of closing the connection.
     pub async fn is_served(&mut self) -> bool {
         self.send(0, &api::api_versions::Request::default()).await;
@@ -141,7 +153,7 @@ async fn records_are_the_same_bytes_over_http() {
     let fetched = connection.call(FETCH, &fetch_request(0, 0)).await;
     let partition = &fetched.responses[0].partitions[0];
     assert_eq!((partition.error_code, partition.high_watermark), (0, 3));
-    let bytes: Bytes = partition.records.0.concat().into();
+    let bytes: Bytes = partition.records.chunks.concat().into();
     let batches = RecordBatch::split_stored(bytes.clone()).unwrap();
     let records = batches.iter().flat_map(|batch| batch.records(1 << 20).unwrap());
     let values: Vec<Bytes> = records.filter_map(|record| record.value).collect();

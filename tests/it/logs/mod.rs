@@ -10,4 +10,5 @@ pub mod loss;
 mod node_state;
 mod reads;
 pub mod retention;
+mod streamed;
 pub mod topics;

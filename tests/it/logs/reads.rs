@@ -18,11 +18,16 @@ const MIB: i32 = 1 << 20;
 const SAMPLE_CALLS: u64 = 4;
 
 /// Returns the options of nodes that read every record from the disk, and only for clients.
-fn uncached(nodes: usize) -> Options {
+pub(super) fn uncached(nodes: usize) -> Options {
     Options::with_nodes(nodes).with_flag("--tail-cache-bytes", 1).with_flag("--scrub-every-ms", 0)
 }
 
-async fn append(connection: &mut Connection, topic: &str, partition: i32, values: &[&str]) {
+pub(super) async fn append(
+    connection: &mut Connection,
+    topic: &str,
+    partition: i32,
+    values: &[&str],
+) {
     let mut request = produce_request(topic, values);
     request.topic_data[0].partition_data[0].index = partition;
     let response = connection.call(PRODUCE, &request).await;
@@ -69,8 +74,11 @@ async fn consume(
         let response = connection.call(FETCH, &request).await;
         for (data, position) in response.responses[0].partitions.iter().zip(&mut positions) {
             assert_eq!(data.error_code, 0);
-            for batch in
-                data.records.0.iter().flat_map(|it| RecordBatch::split_stored(it.clone()).unwrap())
+            for batch in data
+                .records
+                .chunks
+                .iter()
+                .flat_map(|it| RecordBatch::split_stored(it.clone()).unwrap())
             {
                 assert_eq!(batch.base_offset(), *position);
                 *position = batch.next_offset();
@@ -91,7 +99,7 @@ fn bytes_read(cluster: &Cluster) -> u64 {
     metric_value(&io, "rchar")
 }
 
-async fn traffic(cluster: &Cluster, topic: &str, unit: &str) -> u64 {
+pub(super) async fn traffic(cluster: &Cluster, topic: &str, unit: &str) -> u64 {
     let name = format!("ottla_topic_fetched_{unit}_total{{topic=\"{topic}\"");
     metric_value(&cluster.http(0).metrics().await, &name)
 }
@@ -246,7 +254,7 @@ async fn a_fetch_reads_nothing_while_it_waits_for_its_minimum_size() {
             }
         }
     );
-    let sent = response.responses[0].partitions[0].records.0.concat().len() as u64;
+    let sent = response.responses[0].partitions[0].records.chunks.concat().len() as u64;
     assert_eq!((sent / 100_000, offsets(&page).len()), (10, 10));
     assert_eq!(traffic(&cluster, "t", "bytes").await, 2 * sent);
     // Reading after each append would take five times as much. The writes and scrapes read too.

@@ -93,7 +93,7 @@ async fn fetch_one_batch(kafka: &mut Connection, offset: u64) -> String {
         ..Default::default()
     };
     let data = kafka.call(12, &request).await.responses.remove(0).partitions.remove(0);
-    let batch = protocol::batch::RecordBatch::stored(data.records.0[0].clone()).unwrap();
+    let batch = protocol::batch::RecordBatch::stored(data.records.chunks[0].clone()).unwrap();
     let is_aborted =
         data.aborted_transactions.iter().flatten().any(|it| it.producer_id == batch.producer_id());
     format!("{offset}: {is_aborted} {:08x}", crc32c::crc32c(batch.bytes()))

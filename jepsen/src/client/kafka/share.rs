@@ -173,7 +173,8 @@ impl ShareConsumer {
     /// Returns the acquired records. One that the response lacks has job 0, which the checker
     /// reports.
     fn deliveries_in(&self, data: &PartitionData) -> Result<Vec<Delivery>, Failure> {
-        let records = decode_page(&data.records.0, 0, u32::MAX, ReportedState::default())?.records;
+        let records =
+            decode_page(&data.records.chunks, 0, u32::MAX, ReportedState::default())?.records;
         let partition = data.partition_index.cast_unsigned();
         let mut deliveries = Vec::new();
         for range in &data.acquired_records {

@@ -378,7 +378,8 @@ impl TransactionClient {
         };
         let aborted = data.aborted_transactions.iter().flatten();
         let aborted = aborted.map(|it| (it.first_offset, it.producer_id)).collect();
-        fill_page(page, &data.records.0, aborted).map_err(|error| Failure::Fail(error.to_string()))
+        fill_page(page, &data.records.chunks, aborted)
+            .map_err(|error| Failure::Fail(error.to_string()))
     }
 }
 

@@ -4,23 +4,30 @@
 //!   plan ──▶ enough, an error, or the timeout? ──yes──▶ reserve once ──▶ read once
 //!     ▲──── wait for records ◀──no──╯
 //! ```
+//!
+//! A backlog is not read here, but [streamed](StreamedRead) while the response is sent.
 
 use super::{FetchBatches, LocalRead, READ_TIMEOUT, ReadLimits, ReadSource, Replicas};
 use crate::routing::NotServed;
+use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::{BoxFuture, Either, OptionFuture, join_all};
 use futures::stream::FuturesUnordered;
 use protocol::api::Isolation;
+use protocol::batch::RecordBatch;
 use raft::{Offset, Role};
 use server_core::client_limits::MemoryReservation;
 use server_core::error::{Error, ErrorKind};
 use server_core::memory::memory_of;
 use server_core::partition::{
-    FetchFrom, Freshness, LoadedRead, Partition, PartitionRead, PlannedRead, ReadView,
+    FetchFrom, Freshness, Load, LoadedRead, Partition, PartitionRead, PartitionReadError,
+    PlannedRead, ReadView, StreamedRead,
 };
 use server_core::stages::{self, Stage};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
+use uuid::Uuid;
 
 /// How long a fetch without records waits for a download from the tier, even if it has asked for
 /// less.
@@ -32,6 +39,30 @@ const DOWNLOAD_WAIT_MIN: Duration = Duration::from_millis(500);
 const RESPONSE_BYTES: usize = 16 << 20;
 
 type ReadResult = Result<PartitionRead, NotServed>;
+
+/// The outcome of a fetch from many partitions.
+#[derive(Default)]
+pub struct LocalFetched {
+    /// The result of each read, in order.
+    pub results: Vec<ReadResult>,
+    /// The batches that are not loaded yet, by the index of their read. Its result has none.
+    pub backlogs: BTreeMap<usize, Backlog>,
+    /// The memory of all batches.
+    pub memory: Option<MemoryReservation>,
+}
+
+/// The batches of one partition that [`Replicas::read_backlog`] returns piece by piece.
+pub struct Backlog {
+    topic: Uuid,
+    read: StreamedRead,
+}
+
+impl Backlog {
+    /// Returns the size of the batches that are still to be read.
+    pub fn bytes(&self) -> usize {
+        self.read.bytes()
+    }
+}
 
 /// The partitions of a fetch.
 struct LocalFetch<'a> {
@@ -61,11 +92,10 @@ struct FetchPlan {
 
 impl Replicas {
     /// Reads partitions that this node leads, or follows if `source` allows it, without spawning a
-    /// task for each. The results are in the order of `reads`. They include markers and aborted
-    /// records, which the reader must skip as a Kafka client does.
+    /// task for each. The results include markers and aborted records, which the reader must skip
+    /// as a Kafka client does.
     ///
-    /// Also returns the memory of the batches. Returns `None` if `interrupt` completes while the
-    /// read waits for records.
+    /// Returns `None` if `interrupt` completes while the read waits for records.
     pub async fn read_local_until(
         &self,
         source: ReadSource,
@@ -73,7 +103,7 @@ impl Replicas {
         limits: ReadLimits,
         isolation: Isolation,
         mut interrupt: Option<BoxFuture<'_, ()>>,
-    ) -> Result<Option<(Vec<ReadResult>, Option<MemoryReservation>)>, Error> {
+    ) -> Result<Option<LocalFetched>, Error> {
         let _permit = self.admission.fetch()?;
         let can_change = !reads.is_empty() || interrupt.is_some();
         let started_at = Instant::now();
@@ -87,7 +117,7 @@ impl Replicas {
                 }
             };
             let fetch = LocalFetch { replicas: self, reads, followers, isolation };
-            let FetchPlan { mut results, reads: planned, bytes, available, full, downloads } =
+            let FetchPlan { results, reads: planned, bytes, available, full, downloads } =
                 fetch.plan(limits.bytes_max).await;
             // A reader that does not wait would otherwise ask again and again until its first
             // download is complete.
@@ -98,9 +128,9 @@ impl Replicas {
             let has_enough = (available >= limits.bytes_min || !can_grow) && !needs_download;
             let is_done = has_enough || results.iter().any(Result::is_err);
             if is_done || !can_change || Instant::now() >= wait_deadline {
-                let memory = fetch.execute(planned, limits.bytes_min, &mut results).await?;
-                drop_oversized(&mut results, reads.iter().map(|it| it.bytes_max), limits.bytes_max);
-                for (read, result) in reads.iter().zip(&results) {
+                let mut fetched = fetch.execute(planned, limits.bytes_min, results).await?;
+                drop_oversized(&mut fetched, reads.iter().map(|it| it.bytes_max), limits.bytes_max);
+                for (read, result) in reads.iter().zip(&fetched.results) {
                     if let Ok(found) = result {
                         self.traffic.record_fetched(
                             read.at.topic().id,
@@ -109,7 +139,7 @@ impl Replicas {
                         );
                     }
                 }
-                return Ok(Some((results, memory)));
+                return Ok(Some(fetched));
             }
 
             let await_growth = |(index, result): (usize, ReadResult)| {
@@ -132,6 +162,16 @@ impl Replicas {
                 () = sleep_until(wait_deadline) => {}
             }
         }
+    }
+
+    /// Returns the next batches of a backlog, or `None` after the last one.
+    pub async fn read_backlog(
+        &self,
+        backlog: &mut Backlog,
+    ) -> Result<Option<Vec<Bytes>>, PartitionReadError> {
+        let Some(batches) = backlog.read.next_piece().await? else { return Ok(None) };
+        self.traffic.record_fetched(backlog.topic, &batches, 0..u64::MAX);
+        Ok(Some(batches.into_iter().map(RecordBatch::into_bytes).collect()))
     }
 }
 
@@ -186,32 +226,49 @@ impl LocalFetch<'_> {
         &self,
         mut planned: Vec<(usize, PlannedRead)>,
         bytes_min: usize,
-        results: &mut [ReadResult],
-    ) -> Result<Option<MemoryReservation>, Error> {
+        mut results: Vec<ReadResult>,
+    ) -> Result<LocalFetched, Error> {
         if planned.len() > 1 {
             // The client's limit covers all of these, so it has no reason to rotate them itself.
             let first = rand::random_range(0..planned.len());
             planned.rotate_left(first);
         }
-        let (indexes, planned): (Vec<_>, Vec<_>) = planned.into_iter().unzip();
-        let Some(least) = planned.first().map(|read| read.size.memory_min()) else {
-            return Ok(None);
+        let Some(least) = planned.first().map(|(_, read)| read.size.memory_min()) else {
+            return Ok(LocalFetched { results, ..LocalFetched::default() });
         };
-        let all: usize = planned.iter().map(|read| read.size.memory()).sum();
+        let all: usize = planned.iter().map(|(_, read)| read.size.memory()).sum();
         let wanted = all.min(RESPONSE_BYTES.max(bytes_min.saturating_mul(2)));
         let Some(reservation) = self.replicas.memory.reads.reserve(least, wanted).await else {
-            return Ok(None);
+            return Ok(LocalFetched { results, ..LocalFetched::default() });
         };
-        let (loaded, mut reservation) = PlannedRead::load_all(planned, reservation)
+        let (indexes, planned): (Vec<_>, Vec<_>) = planned.into_iter().unzip();
+        let (loads, mut reservation) = PlannedRead::load_or_stream(planned, reservation)
             .await
             .map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?;
-        for (index, loaded) in indexes.into_iter().zip(loaded) {
-            if let Some((result, loaded)) = results.get_mut(index).zip(loaded) {
-                *result = Box::pin(self.read(index, loaded.bytes_max.max(1), Some(loaded))).await;
+        let mut backlogs = BTreeMap::new();
+        for (index, load) in indexes.into_iter().zip(loads) {
+            let (Some(result), Some(read)) = (results.get_mut(index), self.reads.get(index)) else {
+                continue;
+            };
+            match load {
+                Load::Omitted => {}
+                Load::Whole(loaded) => {
+                    let bytes_max = loaded.bytes_max.max(1);
+                    *result = Box::pin(self.read(index, bytes_max, Some(loaded))).await;
+                }
+                Load::Streamed(streamed) => {
+                    // This confirms the leadership, and finds offsets that cover the batches.
+                    *result = Box::pin(self.read(index, 0, None)).await;
+                    if result.as_ref().is_ok_and(|found| found.batches.is_empty()) {
+                        backlogs
+                            .insert(index, Backlog { topic: read.at.topic().id, read: streamed });
+                    }
+                }
             }
         }
-        reservation.settle(results.iter().flatten().map(|found| memory_of(&found.batches)).sum());
-        Ok(Some(reservation))
+        let loaded: usize = results.iter().flatten().map(|found| memory_of(&found.batches)).sum();
+        reservation.settle(loaded + backlogs.values().map(Backlog::bytes).sum::<usize>());
+        Ok(LocalFetched { results, backlogs, memory: Some(reservation) })
     }
 
     /// Returns the offsets of a partition that this node leads, or the loss of its quorum. Returns
@@ -266,24 +323,26 @@ impl LocalFetch<'_> {
 /// with batches may, so that its reader advances. A plan cannot ensure that, because it knows only
 /// the total size of small batches and their neighbours.
 fn drop_oversized(
-    results: &mut [ReadResult],
+    fetched: &mut LocalFetched,
     limits: impl Iterator<Item = usize>,
     bytes_max: usize,
 ) {
     let mut total: usize = 0;
-    for (result, limit) in results.iter_mut().zip(limits) {
+    for (index, (result, limit)) in fetched.results.iter_mut().zip(limits).enumerate() {
         let Ok(read) = result else { continue };
         let room = limit.min(bytes_max.saturating_sub(total));
-        let mut bytes = 0;
         let is_first = total == 0;
-        let fitting = read.batches.iter().take_while(|batch| {
-            let with_batch = bytes + batch.bytes().len();
-            let fits = is_first || with_batch <= room;
-            bytes = if fits { with_batch } else { bytes };
+        let mut bytes = 0;
+        let mut take = |added: usize| {
+            let fits = is_first || bytes + added <= room;
+            bytes += if fits { added } else { 0 };
             fits
-        });
-        let count = fitting.count();
+        };
+        let count = read.batches.iter().take_while(|batch| take(batch.bytes().len())).count();
         read.fetched.batches.truncate(count);
+        if fetched.backlogs.get(&index).is_some_and(|backlog| !take(backlog.bytes())) {
+            fetched.backlogs.remove(&index);
+        }
         total += bytes;
     }
 }

@@ -90,6 +90,7 @@ pub(super) use keys::{AppendKeyed, ClaimKey, FindKey};
 pub use leader_append::{LocalAppendResult, StartedAppend};
 pub use leader_local::{LocalPartition, LocalProduce, LocalRead, ReadLimits};
 pub(super) use letters::{AppendLetter, BulkLetters};
+pub use local_fetch::{Backlog, LocalFetched};
 pub(super) use oldest::{FindOldest, OLDEST_STARTS_MAX, TimedRecord};
 pub(super) use quiet::{AwaitReadable, SharedFetch};
 pub use request::ReadSource;

@@ -234,6 +234,12 @@ impl Partition {
         Ok(())
     }
 
+    /// Returns whether a read up to the last stable offset may need the index of aborts.
+    pub(super) fn may_list_aborts(&self, from: Offset, isolation: Isolation) -> bool {
+        isolation == Isolation::Committed
+            && self.state.transactions.aborts().is_some_and(|index| index.end > from.get())
+    }
+
     /// Reads as [`Partition::read_blocking`] does, without waiting for the disk. Returns `None` if
     /// that fails, or if the read may need the index of aborted transactions.
     pub(super) fn read_cached(
@@ -242,10 +248,7 @@ impl Partition {
         bytes_max: usize,
         isolation: Isolation,
     ) -> Option<StoredBatches> {
-        let is_ahead = |index: AbortIndex| index.end > offsets.start.get();
-        if isolation == Isolation::Committed
-            && self.state.transactions.aborts().is_some_and(is_ahead)
-        {
+        if self.may_list_aborts(offsets.start, isolation) {
             return None;
         }
         let batches = self.group.read_cached(offsets.start, offsets.end, bytes_max).ok()?;

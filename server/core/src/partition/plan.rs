@@ -5,7 +5,7 @@
 //! thread, which saves two hand-offs and keeps them in the cache of the core that sends them.
 
 use super::isolation::StoredBatches;
-use super::{Partition, PartitionReadError};
+use super::{Partition, PartitionReadError, StreamedRead};
 use crate::client_limits::MemoryReservation;
 use crate::stages::{self, Stage};
 
@@ -22,9 +22,9 @@ const BYTES_PER_BUDGET_UNIT: usize = 8 << 10;
 
 /// A read whose size is known.
 pub struct PlannedRead {
-    partition: Partition,
-    offsets: Range<Offset>,
-    isolation: Isolation,
+    pub(super) partition: Partition,
+    pub(super) offsets: Range<Offset>,
+    pub(super) isolation: Isolation,
     pub size: ReadPlan,
     /// The batches, once they have been read from the page cache.
     cached: Option<StoredBatches>,
@@ -36,6 +36,14 @@ pub struct LoadedRead {
     pub bytes_max: usize,
     /// The batches, if they had to be read from a file.
     pub(super) stored: Option<io::Result<StoredBatches>>,
+}
+
+/// How a read of a fetch uses its part of the memory.
+pub enum Load {
+    /// No memory is left for it.
+    Omitted,
+    Whole(LoadedRead),
+    Streamed(StreamedRead),
 }
 
 impl Partition {
@@ -82,13 +90,43 @@ impl Partition {
 }
 
 impl PlannedRead {
-    /// Loads as much of each read, in order, as `reservation` covers. The result is `None` for a
-    /// read that is left out, which the first one never is.
-    pub async fn load_all(
+    /// Divides `reservation` among the reads of a Kafka fetch, in order, and loads those that are
+    /// not streamed. The first one is never omitted.
+    pub async fn load_or_stream(
+        reads: Vec<Self>,
+        reservation: MemoryReservation,
+    ) -> io::Result<(Vec<Load>, MemoryReservation)> {
+        let mut limits = divide(reservation.bytes(), reads.iter().map(|read| read.size));
+        let mut streams = Vec::with_capacity(reads.len());
+        for (read, limit) in reads.iter().zip(&mut limits) {
+            let streamed = limit.and_then(|bytes_max| read.to_streamed(bytes_max));
+            limit.take_if(|_| streamed.is_some());
+            streams.push(streamed);
+        }
+        let (loaded, reservation) = Self::load_all(reads, limits, reservation).await?;
+        let loads = loaded.into_iter().zip(streams).map(|(loaded, streamed)| {
+            loaded.map(Load::Whole).or(streamed.map(Load::Streamed)).unwrap_or(Load::Omitted)
+        });
+        Ok((loads.collect(), reservation))
+    }
+
+    /// Loads as much of the read as `reservation` covers.
+    pub(super) async fn load_within(
+        self,
+        reservation: MemoryReservation,
+    ) -> io::Result<(LoadedRead, MemoryReservation)> {
+        let limit = self.size.bytes_within(reservation.bytes());
+        let (mut loaded, reservation) =
+            Self::load_all(vec![self], vec![Some(limit)], reservation).await?;
+        Ok((loaded.pop().flatten().expect("a read with a limit is loaded"), reservation))
+    }
+
+    /// Loads each read that has a size limit.
+    async fn load_all(
         mut reads: Vec<Self>,
+        limits: Vec<Option<usize>>,
         reservation: MemoryReservation,
     ) -> io::Result<(Vec<Option<LoadedRead>>, MemoryReservation)> {
-        let limits = divide(reservation.bytes(), reads.iter().map(|read| read.size));
         let mut on_disk = None;
         for (read, limit) in reads.iter_mut().zip(&limits) {
             if let Some(bytes_max) = *limit
@@ -119,11 +157,7 @@ impl PlannedRead {
         if self.size.memory() > CACHED_READ_BYTES_MAX {
             return None;
         }
-        // The budget is spent first, so that concurrent reads of one task do not all run in one
-        // poll.
-        for _ in 0..=bytes_max / BYTES_PER_BUDGET_UNIT {
-            consume_budget().await;
-        }
+        spend_budget(bytes_max).await;
         let _stage = stages::begin(Stage::Read, Some(self.partition.group.id()));
         self.partition.read_cached(self.offsets.clone(), bytes_max, self.isolation)
     }
@@ -141,10 +175,18 @@ impl PlannedRead {
         LoadedRead { offsets: self.offsets, bytes_max, stored }
     }
 
-    fn is_on_disk(&self) -> bool {
+    pub(super) fn is_on_disk(&self) -> bool {
         let from = self.offsets.start;
         !self.partition.group.log().is_offset_cached(from)
             && from.get() >= self.partition.local_start()
+    }
+}
+
+/// Spends the task's budget for a cached read. That comes first, so that concurrent reads of one
+/// task do not all run in one poll.
+pub(super) async fn spend_budget(bytes: usize) {
+    for _ in 0..=bytes / BYTES_PER_BUDGET_UNIT {
+        consume_budget().await;
     }
 }
 

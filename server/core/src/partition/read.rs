@@ -207,8 +207,7 @@ impl Partition {
             memory.try_reserve(size.memory_min(), size.memory())
         };
         let reservation = reservation.ok_or(PartitionReadError::NoMemory)?;
-        let (mut loaded, reservation) = PlannedRead::load_all(vec![planned], reservation).await?;
-        Ok((loaded.pop().flatten().expect("the first read is always loaded"), reservation))
+        Ok(planned.load_within(reservation).await?)
     }
 
     /// Returns batches as [`raft::Group::read_below`] does, from the log or from the tier.

@@ -13,6 +13,7 @@ use protocol::api::TransactionHistory;
 use raft::Offset;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use tokio::sync::{RwLock, watch};
 
 /// Everything that a replica derives from its committed entries.
@@ -38,6 +39,8 @@ pub struct PartitionState {
     pub first_kept: Mutex<Offset>,
     /// The memory that the reads of all partitions of the node share.
     pub read_memory: Arc<ReadMemory>,
+    /// Whether a streamed read has failed, so that the next read must be loaded whole.
+    pub has_failed_stream: AtomicBool,
 }
 
 impl PartitionState {

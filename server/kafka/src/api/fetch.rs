@@ -11,16 +11,16 @@ use crate::lookup::{self, ResolvedTopic};
 use crate::state::Client;
 use futures::FutureExt;
 use protocol::api::Isolation;
+use protocol::kafka::ErrorCode;
 use protocol::kafka::fetch::{
     AbortedTransaction, LeaderIdAndEpoch, NodeEndpoint, Partition, PartitionData, Request,
     Response, Topic, TopicResponse,
 };
-use protocol::kafka::{Batches, ErrorCode};
 use raft::NodeId;
 use server_broker::{
-    LeaderRequirement, LocalPartition, LocalRead, NotServed, ReadLimits, ReadSource,
+    Backlog, LeaderRequirement, LocalFetched, LocalPartition, LocalRead, NotServed, ReadLimits,
+    ReadSource,
 };
-use server_core::client_limits::MemoryReservation;
 use server_core::error::ErrorKind;
 use server_core::metadata::Placement;
 use server_core::partition::{PartitionRead, StableEnds};
@@ -49,8 +49,7 @@ enum PartitionValidation {
 struct FetchReadResults {
     validations: Vec<PartitionValidation>,
     reads: Vec<LocalRead>,
-    results: Vec<Result<PartitionRead, NotServed>>,
-    memory: Option<MemoryReservation>,
+    fetched: LocalFetched,
 }
 
 /// Reads the requested partitions, or those that the session selects. Returns `None` if the read
@@ -116,10 +115,11 @@ async fn read_partitions(
         () = client.until_unreadable(&image, &topics) => return None,
         results = replicas.read_local_until(source, &reads, limits, isolation, interrupt) => results.transpose()?,
     };
-    let (results, memory) = results.unwrap_or_else(|busy| {
-        (reads.iter().map(|_| Err(NotServed::Failed(busy.clone()))).collect(), None)
+    let fetched = results.unwrap_or_else(|busy| LocalFetched {
+        results: reads.iter().map(|_| Err(NotServed::Failed(busy.clone()))).collect(),
+        ..LocalFetched::default()
     });
-    Some(FetchReadResults { validations, reads, results, memory })
+    Some(FetchReadResults { validations, reads, fetched })
 }
 
 /// Returns the `client.rack` of the consumer, if it has one.
@@ -127,15 +127,19 @@ fn client_rack(request: &Request) -> Option<&str> {
     Some(request.rack_id.as_str()).filter(|rack| !rack.is_empty())
 }
 
-/// Handles a `Fetch` request.
-pub(crate) async fn fetch(client: &Client, version: i16, mut request: Request) -> Response {
+/// Handles a `Fetch` request. Also returns the batches that the response streams, in its order.
+pub(crate) async fn fetch(
+    client: &Client,
+    version: i16,
+    mut request: Request,
+) -> (Response, Vec<Backlog>) {
     let budget = &client.state.metrics.memory.fetch_sessions;
     let begun = FetchSession::begin(&mut client.fetch_session.lock(), version, &request, budget);
     let mut session = match begun {
         Ok(session) => session,
         Err(error) => {
             client.state.metrics.record_error("Fetch", error);
-            return Response { error_code: error.0, ..Response::default() };
+            return (Response { error_code: error.0, ..Response::default() }, Vec::new());
         }
     };
     let started = Instant::now();
@@ -145,12 +149,12 @@ pub(crate) async fn fetch(client: &Client, version: i16, mut request: Request) -
         }
     };
     let watchers = session.as_ref().map(|_| watch_caught_up(client, &request, &read));
-    let mut response = respond(client, version, request, read).await;
+    let (mut response, backlogs) = respond(client, version, request, read).await;
     if let Some((mut session, watchers)) = session.zip(watchers) {
         session.finish(&mut response, watchers);
         *client.fetch_session.lock() = Some(session);
     }
-    response
+    (response, backlogs)
 }
 
 /// Returns a watcher for each requested partition that this node leads and that has nothing more to
@@ -164,7 +168,7 @@ fn watch_caught_up(
     let watch = |validation: &PartitionValidation| {
         let PartitionValidation::Valid(index) = validation else { return None };
         let LocalRead { at, offset, .. } = read.reads.get(*index)?;
-        let result = read.results.get(*index)?.as_ref().ok()?;
+        let result = read.fetched.results.get(*index)?.as_ref().ok()?;
         if *offset < result.end(isolation) {
             return None;
         }
@@ -178,8 +182,9 @@ async fn respond(
     version: i16,
     request: Request,
     read: FetchReadResults,
-) -> Response {
-    let FetchReadResults { validations, reads, results, memory: _memory } = read;
+) -> (Response, Vec<Backlog>) {
+    let FetchReadResults { validations, reads, fetched } = read;
+    let LocalFetched { results, backlogs, memory: _memory } = fetched;
     let isolation = lookup::isolation(request.isolation_level);
     let source = client.broker().replicas().read_source(client_rack(&request));
     let mut results = results.into_iter();
@@ -191,7 +196,10 @@ async fn respond(
                 Some(PartitionValidation::Valid(read)) => {
                     let handle = reads.get(*read).map(|read| &read.at);
                     let data = results.next().map(|read| partition_data(read, isolation));
-                    (handle, data.unwrap_or_else(|| error_data(ErrorCode::UNKNOWN_SERVER_ERROR)))
+                    let mut data =
+                        data.unwrap_or_else(|| error_data(ErrorCode::UNKNOWN_SERVER_ERROR));
+                    data.records.streamed_bytes = backlogs.get(read).map_or(0, Backlog::bytes);
+                    (handle, data)
                 }
                 Some(PartitionValidation::Redirected(follower, ends)) => {
                     let empty = partition_data(Ok(PartitionRead::empty(0, *ends)), isolation);
@@ -226,12 +234,12 @@ async fn respond(
         .await;
     }
     response.node_endpoints = (version >= 16).then(|| leader_endpoints(client, &response));
-    response
+    (response, backlogs.into_values().collect())
 }
 
 fn records_bytes(response: &Response) -> usize {
     let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-    partitions.flat_map(|data| &data.records.0).map(bytes::Bytes::len).sum()
+    partitions.map(|data| data.records.bytes()).sum()
 }
 
 fn validate_partition(
@@ -307,9 +315,11 @@ fn partition_data(read: Result<PartitionRead, NotServed>, isolation: Isolation) 
         // Some clients drop the listed transactions whatever their isolation level.
         aborted_transactions: (isolation == Isolation::Committed).then(|| aborted.collect()),
         log_start_offset: lookup::offset(fetched.tail.log_start),
-        records: Batches(
-            fetched.batches.into_iter().map(protocol::batch::RecordBatch::into_bytes).collect(),
-        ),
+        records: fetched
+            .batches
+            .into_iter()
+            .map(protocol::batch::RecordBatch::into_bytes)
+            .collect(),
         ..PartitionData::default()
     }
 }

@@ -26,6 +26,7 @@ use futures::stream::{FuturesOrdered, StreamExt};
 use protocol::kafka::{
     Request, RequestHeader, fetch, join_group, produce, share_fetch, sync_group,
 };
+use server_broker::Replicas;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,8 +70,8 @@ pub(super) async fn serve(
     let mut is_exclusive = false;
     // Resolves once the previous produce request lets the next one start.
     let mut last_append: Option<oneshot::Receiver<()>> = None;
-    let mut output =
-        ResponseBuffers::new(Arc::clone(&client.broker().replicas().node_memory().reads));
+    let replicas = client.broker().replicas();
+    let mut output = ResponseBuffers::new(Arc::clone(&replicas.node_memory().reads));
     let mut drain_deadline = None;
     let mut revocation = pin!(client.until_revoked());
     let mut is_revoked = false;
@@ -109,17 +110,17 @@ pub(super) async fn serve(
                     response?.write(&mut output);
                 }
                 is_exclusive = is_exclusive && !pending.is_empty();
-                output.write_to(&mut writer).await?;
+                output.write_to(&mut writer, replicas).await?;
                 output.drain_timings().for_each(|request| request.response_written(client));
             }
             frame = frames.next(), if next.is_none() => {
                 let Some(frame) = frame? else {
-                    return drain_responses(pending, is_exclusive, output, &mut writer).await;
+                    return drain_responses(pending, is_exclusive, output, &mut writer, replicas).await;
                 };
                 if pending.is_empty() && client.login.expects_unframed() {
                     let response = Box::pin(sasl::authenticate_unframed(client, &frame.bytes));
-                    output.extend(response.await?, None);
-                    output.write_to(&mut writer).await?;
+                    output.extend(response.await?, Vec::new(), None);
+                    output.write_to(&mut writer, replicas).await?;
                     continue;
                 }
                 let (header, body) = dispatch::read_header(&frame.bytes)?;
@@ -149,13 +150,14 @@ async fn drain_responses(
     is_exclusive: bool,
     mut output: ResponseBuffers,
     writer: &mut (impl AsyncWrite + Unpin),
+    replicas: &Replicas,
 ) -> Result<(), CloseReason> {
     if is_exclusive {
         return Ok(());
     }
     while let Some(response) = pending.next().await {
         response?.write(&mut output);
-        output.write_to(writer).await?;
+        output.write_to(writer, replicas).await?;
     }
     Ok(())
 }

@@ -22,6 +22,9 @@ impl SegmentFile {
         self.with_extent(|extent| {
             let from = plan.next;
             let Some(start) = self.seek(extent, from) else { return };
+            if start.offset == from {
+                plan.start_exactly();
+            }
             let spans = || {
                 let starts = [start].into_iter().chain(extent.stride_ends(start));
                 starts.zip(extent.stride_ends(start)).map(|(start, end)| start.span_to(end))
@@ -119,8 +122,7 @@ impl SegmentFile {
     fn bytes_for(&self, read: &mut BatchRead, position: u64, len: usize) -> io::Result<Bytes> {
         let Some(room) = &mut read.cached_room else { return self.bytes_at(position, len) };
         *room = room.checked_sub(len).ok_or(io::ErrorKind::WouldBlock)?;
-        let bytes = self.file.read_cached(position, len).ok_or(io::ErrorKind::WouldBlock)?;
-        Ok(Bytes::from(bytes))
+        Ok(self.file.read_cached(position, len).ok_or(io::ErrorKind::WouldBlock)?)
     }
 
     /// Returns the last known boundary at or before the entry that contains `offset`.

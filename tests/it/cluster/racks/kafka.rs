@@ -44,12 +44,13 @@ async fn a_consumer_is_redirected_to_the_follower_in_its_rack() {
     let mut leader = Connection::to_node(&cluster, LEADER).await;
     let mut follower = Connection::to_node(&cluster, FOLLOWER).await;
     let redirect = fetch_until(&mut leader, &rack_fetch("b", 0, LONG_WAIT_MS), 0, 2).await;
-    assert_eq!((redirect.high_watermark, redirect.records.0.concat().len()), (1, 0));
-    let served = fetch_until(&mut follower, &rack_fetch("b", 0, 0), 0, -1).await.records.0.concat();
+    assert_eq!((redirect.high_watermark, redirect.records.chunks.concat().len()), (1, 0));
+    let served =
+        fetch_until(&mut follower, &rack_fetch("b", 0, 0), 0, -1).await.records.chunks.concat();
     assert!(follower_bytes(&cluster).await > 0);
     for rack in ["", "a", "unknown"] {
         let data = fetch_until(&mut leader, &rack_fetch(rack, 0, 0), 0, -1).await;
-        assert_eq!(data.records.0.concat(), served, "{rack}");
+        assert_eq!(data.records.chunks.concat(), served, "{rack}");
         fetch_until(&mut follower, &rack_fetch(rack, 0, 0), NOT_LEADER, -1).await;
     }
 
@@ -92,7 +93,7 @@ async fn a_follower_stops_at_an_open_transaction_and_lists_its_abort() {
     producer.produce("t", 0, &["aborted"]).await;
     let open = fetch_until(&mut follower, &rack_fetch("b", 1, 0), 0, -1).await;
     assert_eq!(
-        (open.last_stable_offset, open.high_watermark, open.records.0.concat().len()),
+        (open.last_stable_offset, open.high_watermark, open.records.chunks.concat().len()),
         (1, 2, 0)
     );
 

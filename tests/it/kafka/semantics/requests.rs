@@ -53,7 +53,7 @@ impl Connection {
     pub(super) async fn fetch_batches(&mut self, offset: i64) -> Option<Vec<RecordBatch>> {
         let response = self.call(FETCH, &fetch_request(offset, 0)).await;
         let partition = &response.responses[0].partitions[0];
-        let batches = RecordBatch::split_stored(partition.records.0.concat().into()).unwrap();
+        let batches = RecordBatch::split_stored(partition.records.chunks.concat().into()).unwrap();
         (partition.error_code == 0).then_some(batches)
     }
 

@@ -177,7 +177,7 @@ pub fn deliveries(response: &share_fetch::Response) -> String {
         let mut acquired = data.acquired_records.iter().flat_map(|range| {
             (range.first_offset..=range.last_offset).map(|offset| (offset, range.delivery_count))
         });
-        for batch in RecordBatch::split_stored(data.records.0.concat().into()).unwrap() {
+        for batch in RecordBatch::split_stored(data.records.chunks.concat().into()).unwrap() {
             for (offset, record) in (batch.base_offset()..).zip(batch.records(1 << 20).unwrap()) {
                 let (expected, count) = acquired.next().unwrap();
                 assert_eq!(offset, expected);

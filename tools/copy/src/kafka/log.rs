@@ -133,7 +133,7 @@ impl<'a> KafkaLog<'a> {
         let stable = u64::try_from(fetched.last_stable_offset).unwrap_or(end);
         // A trim after the read must not exclude the fetched batches.
         let log_start = u64::try_from(fetched.log_start_offset).unwrap_or(0).min(from);
-        let records = fetched.records.0.pop().unwrap_or_default();
+        let records = fetched.records.chunks.pop().unwrap_or_default();
         let transferred_bytes = u64::try_from(records.len()).unwrap_or(u64::MAX);
         let aborted = fetched.aborted_transactions.unwrap_or_default();
         let read = committed(&self.name(), records, aborted, &(from..stable))?;
@@ -213,7 +213,10 @@ impl<'a> KafkaLog<'a> {
             if !pause.is_zero() {
                 sleep(pause.min(QUOTA_PAUSE_MAX)).await;
                 // A broker withholds the records from a client that exceeds its quota (KIP-219).
-                if fetched.as_ref().is_none_or(|it| it.error_code == 0 && it.records.0.is_empty()) {
+                if fetched
+                    .as_ref()
+                    .is_none_or(|it| it.error_code == 0 && it.records.chunks.is_empty())
+                {
                     continue;
                 }
             }

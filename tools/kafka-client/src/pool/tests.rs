@@ -126,7 +126,7 @@ impl Script {
                 _ => encode(&metadata::Response::default(), header.version, true),
             };
             header.correlation_id += self.correlation_skew;
-            stream.write_all(&header.respond(response).concat()).await?;
+            stream.write_all(&header.respond(response, 0).concat()).await?;
             stream.flush().await?;
             if self.closes_after_call && header.key == metadata::Request::KEY {
                 break;

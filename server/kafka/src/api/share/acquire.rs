@@ -10,7 +10,6 @@ use crate::share_sessions::SessionView;
 use crate::state::Client;
 use crate::{errors, lookup};
 use protocol::batch::RecordBatch;
-use protocol::kafka::Batches;
 use protocol::kafka::share_fetch::{AcquiredRecords, PartitionData, Request};
 use server_broker::{AcquireLimits, Acquired, QueueLeader};
 use server_core::coordinator::GroupName;
@@ -130,5 +129,5 @@ fn set_records(data: &mut PartitionData, acquired: Acquired) {
         delivery_count: i16::try_from(range.delivery_count).unwrap_or(i16::MAX),
     });
     data.acquired_records = ranges.collect();
-    data.records = Batches(acquired.batches.into_iter().map(RecordBatch::into_bytes).collect());
+    data.records = acquired.batches.into_iter().map(RecordBatch::into_bytes).collect();
 }

@@ -71,7 +71,7 @@ async fn try_fetch(
     let node_endpoints = results.redirect(client).await;
     let responses = results.into_topics(client, share_fetch::Request::NAME);
     let partitions = responses.iter().flat_map(|topic| &topic.partitions);
-    let bytes = partitions.flat_map(|data| &data.records.0).map(Bytes::len).sum();
+    let bytes = partitions.flat_map(|data| &data.records.chunks).map(Bytes::len).sum();
     Ok(share_fetch::Response {
         throttle_time_ms: client.charge(QuotaKind::Fetched, bytes),
         acquisition_lock_timeout_ms: lock_ms(client, &key.group),

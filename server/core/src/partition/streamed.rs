@@ -1,0 +1,104 @@
+//! A read whose batches are loaded piece by piece while its response is sent. Each piece is still
+//! in the processor's cache when it is verified and copied to the socket.
+//!
+//! The response announces its size first, so only the exact part of a plan is streamed. If the log
+//! then yields anything else, the read fails, and the response must stay incomplete. A client uses
+//! no part of such a response. Its retry is loaded whole, which reports or heals the cause.
+
+use super::plan::{PlannedRead, spend_budget};
+use super::{Partition, PartitionReadError, end_offset};
+use protocol::batch::RecordBatch;
+use raft::Term;
+use std::sync::atomic::Ordering;
+use storage::{BATCH_OVERHEAD_BYTES, ExactPart, Index, ReadPlan};
+
+/// The size from which a read is streamed. Smaller ones share their writes to the socket.
+const STREAMED_BYTES_MIN: usize = 128 << 10;
+/// The size limit of a piece, unless its first batch is larger.
+const PIECE_BYTES: usize = 256 << 10;
+
+/// The batches with records that a Kafka client is about to get from a leader's log.
+pub struct StreamedRead {
+    partition: Partition,
+    /// The term of the plan. A repair can replace the planned records only in a later one.
+    term: Term,
+    rest: ExactPart,
+}
+
+impl PlannedRead {
+    /// Returns the read as a stream, if that pays and its size is within `bytes_max`.
+    pub(super) fn to_streamed(&self, bytes_max: usize) -> Option<StreamedRead> {
+        let Self { partition, offsets, isolation, size, .. } = self;
+        let rest = size.exact().filter(|exact| exact.from == offsets.start)?;
+        // Only a response that is full anyway may end before its plan does.
+        let is_complete = size.is_full() || rest.bytes == size.bytes();
+        let is_streamed = is_complete && *PIECE > 0 /* SCRATCH */
+            && rest.bytes >= STREAMED_BYTES_MIN
+            && (rest.bytes <= bytes_max || rest.bytes + BATCH_OVERHEAD_BYTES <= size.memory_min())
+            && self.is_on_disk()
+            && !partition.may_list_aborts(rest.from, *isolation)
+            && partition.group.log().hole_from(Index::new(0)).is_none()
+            && !partition.state.has_failed_stream.swap(false, Ordering::Relaxed);
+        let term = partition.leader_term().ok().filter(|_| is_streamed)?;
+        Some(StreamedRead { partition: partition.clone(), term, rest })
+    }
+}
+
+impl StreamedRead {
+    /// Returns the size of the batches that are still to be read.
+    pub fn bytes(&self) -> usize {
+        self.rest.bytes
+    }
+
+    /// Returns the next batches, or `None` after the last one.
+    pub async fn next_piece(&mut self) -> Result<Option<Vec<RecordBatch>>, PartitionReadError> {
+        if self.rest.bytes == 0 {
+            return Ok(None);
+        }
+        let piece = self.read_piece().await;
+        if piece.is_err() {
+            self.partition.state.has_failed_stream.store(true, Ordering::Relaxed);
+        }
+        piece.map(Some)
+    }
+
+    async fn read_piece(&mut self) -> Result<Vec<RecordBatch>, PartitionReadError> {
+        let ExactPart { from, end, bytes } = self.rest;
+        let partition = &self.partition;
+        let piece_bytes = bytes.min(*PIECE);
+        // A piece that ends at a boundary of the index reads no byte that it does not return.
+        let mut plan = ReadPlan::new(from, end, piece_bytes);
+        partition.group.log().plan_from_memory(&mut plan);
+        let below = plan.exact().filter(|piece| piece.bytes > 0).map_or(end, |piece| piece.end);
+        spend_budget(plan.bytes()).await;
+        let mut batches = if let Ok(cached) = partition.group.read_cached(from, below, piece_bytes)
+        {
+            cached
+        } else {
+            // The memory is reserved for the whole read, so a cold one takes a single hand-off.
+            let group = partition.group.clone();
+            let read = move || group.read_blocking(from, end, bytes);
+            partition.state.read_memory.on_thread(read).await??
+        };
+        partition.check_present(&(from.get()..end.get()))?;
+        if partition.leader_term()? != self.term {
+            return Err(PartitionReadError::NotLeader { leader: None });
+        }
+        batches.retain(|batch| batch.record_count() > 0);
+        self.rest = rest_after(self.rest, &batches).ok_or_else(|| {
+            PartitionReadError::Broken(format!("the records from offset {from} on have changed"))
+        })?;
+        Ok(batches)
+    }
+}
+
+/// Returns what remains of `rest` after `batches`, unless they contradict its size.
+fn rest_after(rest: ExactPart, batches: &[RecordBatch]) -> Option<ExactPart> {
+    let from = end_offset(batches.last()?);
+    let bytes = rest.bytes.checked_sub(batches.iter().map(|batch| batch.bytes().len()).sum())?;
+    Some(ExactPart { from, bytes, ..rest })
+}
+
+static PIECE: std::sync::LazyLock<usize> = std::sync::LazyLock::new(|| {
+    std::env::var("X_PIECE").map_or(PIECE_BYTES, |it| it.parse().unwrap_or(1))
+}); // SCRATCH
