@@ -217,7 +217,11 @@ impl Stage for Nodes {
 
 /// Returns the program that `OTTLA` names, or the one in the directory of this build.
 fn program() -> PathBuf {
-    let built = || std::env::current_exe().unwrap().with_file_name("../ottla");
+    let built = || {
+        let test = std::env::current_exe().unwrap();
+        let mut programs = test.ancestors().map(|directory| directory.join("ottla"));
+        programs.find(|program| program.is_file()).expect("`ottla` has been built")
+    };
     std::env::var_os("OTTLA").map_or_else(built, PathBuf::from)
 }
 
