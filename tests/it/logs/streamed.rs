@@ -19,7 +19,7 @@ fn value(offset: usize, bytes: usize) -> String {
 async fn start(sizes: &[usize]) -> (Cluster, Connection) {
     let cluster = Cluster::start(uncached(1)).await;
     let config = json!({ "segment.bytes": "3000000", "flush.policy": "os" });
-    cluster.create_topic("t", 1, config).await;
+    cluster.http(0).create_topic("t", json!({ "partitions": 1, "config": config })).await;
     cluster.wait_until_healthy().await;
     let mut connection = Connection::connect(&cluster.nodes[0].kafka).await;
     for (offset, bytes) in sizes.iter().enumerate() {
