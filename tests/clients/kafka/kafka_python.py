@@ -155,13 +155,14 @@ def group():
     atexit.register(killed.kill)
     until([one], lambda: len(one.assignment()) == 2)
     assert killed.stdout.readline() == "2\n"
-    described = admin.describe_consumer_groups([group])[0]
-    assert (described.state, described.protocol_type, described.protocol) == ("Stable", "consumer", "range"), described
-    assert sorted(member.client_id for member in described.members) == ["killed", "one"], described
-    for member in described.members:
-        assert member.member_metadata.topics == [name]
-        assert [(topic, len(numbers)) for topic, numbers in member.member_assignment.assignment] == [(name, 2)]
-    assert dict(admin.delete_consumer_groups([group])) == {group: NonEmptyGroupError}
+    described = admin.describe_groups([group])[group]
+    assert [described[key] for key in ("group_state", "protocol_type", "protocol_data")] == ["Stable", "consumer", "range"], described
+    assert sorted(member["client_id"] for member in described["members"]) == ["killed", "one"], described
+    for member in described["members"]:
+        assert member["member_metadata"]["topics"] == [name], member
+        assigned = member["member_assignment"]["assigned_partitions"]
+        assert [(each["topic"], len(each["partitions"])) for each in assigned] == [(name, 2)], member
+    assert admin.delete_groups([group]) == {group: NonEmptyGroupError.__name__}
     killed.kill()
     killed.wait()
     # Its session must end before the others take over.
@@ -188,20 +189,20 @@ def commits():
     assert second.committed(at, metadata=True).metadata == "seven"
     second.commit()
     second.close()
-    assert admin.list_consumer_group_offsets(group)[at].offset == 10
-    listed = admin.list_consumer_group_offsets(group, partitions=[at, TopicPartition(name, 5)])
+    assert admin.list_group_offsets(group)[group][at].offset == 10
+    listed = admin.list_group_offsets({group: [at, TopicPartition(name, 5)]})[group]
     assert {at.partition: committed.offset for at, committed in listed.items()} == {0: 10, 5: -1}, listed
-    assert (group, "consumer") in admin.list_consumer_groups()
+    assert (group, "consumer") in [(each["group_id"], each["protocol_type"]) for each in admin.list_groups()]
     # An administrator moves a group without members.
     mover = consumer(group)
     mover.assign([at])
     mover.commit({at: OffsetAndMetadata(3, "", -1)})
     mover.close()
-    assert admin.list_consumer_group_offsets(group)[at].offset == 3
-    assert admin.describe_consumer_groups([group])[0].state == "Empty"
-    assert [error.errno for _, error in admin.delete_consumer_groups([group])] == [0]
-    assert admin.describe_consumer_groups([group])[0].state == "Dead"
-    assert dict(admin.delete_consumer_groups([group])) == {group: GroupIdNotFoundError}
+    assert admin.list_group_offsets(group)[group][at].offset == 3
+    assert admin.describe_groups([group])[group]["group_state"] == "Empty"
+    assert admin.delete_groups([group]) == {group: "OK"}
+    assert admin.describe_groups([group])[group]["group_state"] == "Dead"
+    assert admin.delete_groups([group]) == {group: GroupIdNotFoundError.__name__}
 
 
 def offsets():
@@ -238,30 +239,29 @@ def administration():
 
     def configs(*names):
         asked = ConfigResource(ConfigResourceType.TOPIC, name, dict.fromkeys(names))
-        [(error, _, _, _, rows)] = admin.describe_configs([asked], include_synonyms=True)[0].resources
-        assert error == 0
-        return {row[0]: row[1] for row in rows}
+        rows = admin.describe_configs([asked], include_synonyms=True, config_filter="all")["topic"][name]
+        return {key: row["value"] for key, row in rows.items()}
 
     assert configs("retention.ms") == {"retention.ms": "600000"}
     assert configs()["cleanup.policy"] == "delete"
-    altered = admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, name, REPLACED_SETTINGS)])
-    assert altered.resources[0][0] == 0, altered
+    altered = admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, name, REPLACED_SETTINGS)], incremental=False)
+    assert altered == {"topic": {name: "OK"}}, altered
     assert configs("retention.ms") == {"retention.ms": "700000"}
     admin.create_partitions({name: NewPartitions(3)})
     described = admin.describe_topics([name])[0]
     assert (described["error_code"], len(described["partitions"])) == (0, 3), described
     # A new partition has a leader before its last follower is in sync.
     end = time.monotonic() + DEADLINE
-    while not all(len(partition["replicas"]) == len(partition["isr"]) == 3 for partition in described["partitions"]):
+    while not all(len(partition["replica_nodes"]) == len(partition["isr_nodes"]) == 3 for partition in described["partitions"]):
         assert time.monotonic() < end, described
         time.sleep(0.1)
         described = admin.describe_topics([name])[0]
     assert name in admin.list_topics()
     cluster = admin.describe_cluster()
-    assert len(cluster["brokers"]) == 3 and cluster["controller_id"] in [it["node_id"] for it in cluster["brokers"]]
-    broker = ConfigResource(ConfigResourceType.BROKER, str(cluster["brokers"][1]["node_id"]))
-    assert admin.describe_configs([broker])[0].resources[0][0] == 0
-    admin.perform_leader_election(0, {name: [0, 1, 2]})
+    assert len(cluster["brokers"]) == 3 and cluster["controller_id"] in [it["broker_id"] for it in cluster["brokers"]]
+    broker = ConfigResource(ConfigResourceType.BROKER, str(cluster["brokers"][1]["broker_id"]))
+    assert admin.describe_configs([broker], config_filter="all")["broker"][broker.name]
+    admin.elect_leaders(0, {name: [0, 1, 2]})
     admin.delete_topics([name])
     assert name not in admin.list_topics()
 

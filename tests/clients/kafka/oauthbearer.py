@@ -22,7 +22,7 @@ from aiokafka import AIOKafkaProducer
 from aiokafka.abc import AbstractTokenProvider as AioTokenProvider
 from aiokafka.errors import TopicAuthorizationFailedError as AioNotAllowed
 from kafka.errors import KafkaError, TopicAuthorizationFailedError
-from kafka.sasl.oauth import AbstractTokenProvider
+from kafka.net.sasl.oauth import AbstractTokenProvider
 
 sys.path.append(str(Path(__file__).resolve().parents[3] / "benches"))
 import launcher
