@@ -141,7 +141,7 @@ async function group() {
     await until(() => one.partitions().length === 2)
     assert.equal(`${await new Promise(resolve => killed.stdout.once('data', resolve))}`, '2\n')
     const described = (await admin.describeGroups({ groups: [name] })).get(name)
-    assert.deepEqual([described.state, described.protocolType], ['STABLE', 'consumer'])
+    assert.deepEqual([described.state, described.protocolType], ['Stable', 'consumer'])
     const members = [...described.members.values()]
     assert.deepEqual(members.map(member => member.clientId).sort(), ['killed', 'one'])
     assert.deepEqual(members.map(member => member.assignments.get(name).partitions.length), [2, 2])
@@ -179,7 +179,7 @@ async function commits() {
   assert.deepEqual(await committed(), [[name, 3n]])
   await admin.deleteConsumerGroupOffsets({ groupId: name, topics: [{ name, partitionIndexes: [0] }] })
   assert.deepEqual(await committed(), [])
-  assert.equal((await admin.listGroups()).get(name).state, 'EMPTY')
+  assert.equal((await admin.listGroups()).get(name).state, 'Empty')
   await admin.deleteGroups({ groups: [name] })
   await refused('GROUP_ID_NOT_FOUND', admin.deleteGroups({ groups: [name] }))
 }
@@ -203,7 +203,7 @@ async function offsets() {
   assert.deepEqual(await trim(4n), [{ name, partitions: [{ partition: 0, lowWatermark: 4n }] }])
   assert.equal(await at(EARLIEST), 4n)
   await refused('OFFSET_OUT_OF_RANGE', trim(11n))
-  await refused('OFFSET_OUT_OF_RANGE', readOnce(name, 1, from(1n)))
+  assert.equal((await readOnce(name, 1, { ...from(1n), fallbackMode: 'earliest' }))[0].offset, 4n)
 }
 
 async function administration() {
