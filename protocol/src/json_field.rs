@@ -3,7 +3,7 @@
 //! The values are only skipped, which accepts more than parsing them does: any depth, numbers out
 //! of range, and unpaired surrogates.
 
-use serde::de::{MapAccess, Visitor};
+use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer as _};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -13,7 +13,10 @@ use std::fmt;
 #[derive(Deserialize)]
 struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
-struct Members<'a, 'v>(&'v mut dyn FnMut(&str, &'a RawValue));
+struct Members<'a, 'v> {
+    is_wanted: &'v dyn Fn(&str) -> bool,
+    visit: &'v mut dyn FnMut(&str, &'a RawValue),
+}
 
 impl<'a> Visitor<'a> for Members<'a, '_> {
     type Value = ();
@@ -23,21 +26,33 @@ impl<'a> Visitor<'a> for Members<'a, '_> {
     }
 
     fn visit_map<A: MapAccess<'a>>(self, mut object: A) -> Result<(), A::Error> {
-        while let Some((Name(name), value)) = object.next_entry::<Name<'a>, &'a RawValue>()? {
-            (self.0)(&name, value);
+        while let Some(Name(name)) = object.next_key::<Name<'a>>()? {
+            // A raw value is scanned twice, and an ignored one once.
+            if (self.is_wanted)(&name) {
+                (self.visit)(&name, object.next_value()?);
+            } else {
+                object.next_value::<IgnoredAny>()?;
+            }
         }
         Ok(())
     }
 }
 
-/// Passes the members of a JSON object to `visit` in order, including those that repeat a name.
+/// Passes the wanted members of a JSON object to `visit` in order, including those that repeat a
+/// name.
 pub fn visit_members<'a>(
     object: &'a [u8],
+    is_wanted: &dyn Fn(&str) -> bool,
     visit: &mut dyn FnMut(&str, &'a RawValue),
 ) -> serde_json::Result<()> {
     let mut parser = serde_json::Deserializer::from_slice(object);
-    parser.deserialize_map(Members(visit))?;
-    parser.end()
+    parser.deserialize_map(Members { is_wanted, visit })?;
+    parser.end()?;
+    // Ignored strings are not checked for UTF-8. Reading the whole text locates the error.
+    if str::from_utf8(object).is_err() {
+        serde_json::from_slice::<&RawValue>(object)?;
+    }
+    Ok(())
 }
 
 /// A JSON pointer (RFC 6901) that selects what [`serde_json::Value::pointer`] does.
@@ -69,12 +84,7 @@ fn child<'a>(json: &'a [u8], step: &str) -> Option<&'a RawValue> {
         return serde_json::from_slice::<Vec<&RawValue>>(json).ok()?.get(index).copied();
     }
     let mut found = None;
-    let mut keep = |name: &str, value: &'a RawValue| {
-        if name == step {
-            found = Some(value);
-        }
-    };
-    visit_members(json, &mut keep).ok()?;
+    visit_members(json, &|name| name == step, &mut |_, value| found = Some(value)).ok()?;
     found
 }
 
@@ -103,7 +113,7 @@ mod tests {
             [b"", b"[1]", b"{a", b"{\"a\":1,}", b"{} x", b"{\"\\ud800\":1}", b"{\"a\":\"\xff\"}"];
         for text in texts {
             let expected = serde_json::from_slice::<BTreeMap<String, &RawValue>>(text).unwrap_err();
-            let error = visit_members(text, &mut |_, _| {}).unwrap_err();
+            let error = visit_members(text, &|_| false, &mut |_, _| {}).unwrap_err();
             assert_eq!(error.to_string(), expected.to_string());
         }
     }

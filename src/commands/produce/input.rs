@@ -221,13 +221,18 @@ fn find_field<'a>(object: &'a [u8], name: &str) -> serde_json::Result<Option<&'a
     let mut exact = None;
     // The fields whose names end at a dot of `name`, by the length of their names.
     let mut outer: BTreeMap<usize, &'a RawValue> = BTreeMap::new();
-    json_field::visit_members(object, &mut |field, value| match name.strip_prefix(field) {
-        Some("") => exact = Some(value),
-        Some(rest) if rest.starts_with('.') => {
-            outer.insert(field.len(), value);
-        }
-        Some(_) | None => {}
-    })?;
+    let is_wanted = |field: &str| name.starts_with(field);
+    json_field::visit_members(
+        object,
+        &is_wanted,
+        &mut |field, value| match name.strip_prefix(field) {
+            Some("") => exact = Some(value),
+            Some(rest) if rest.starts_with('.') => {
+                outer.insert(field.len(), value);
+            }
+            Some(_) | None => {}
+        },
+    )?;
     if exact.is_some() {
         return Ok(exact);
     }
