@@ -121,7 +121,7 @@ async fn a_read_is_short_only_at_the_end_of_the_object() {
     for (range, expected) in [(0..5, "01234"), (3..9, "34"), (5..9, "")] {
         assert_eq!(objects.get("a", range).await.unwrap(), expected);
     }
-    for reason in ["received 2 of 5 bytes", "got 0..2"] {
+    for reason in ["expected 5 bytes, got 2", "got 0..2"] {
         let failure = objects.get("a", 0..5).await.unwrap_err();
         assert!(failure.message.contains(reason), "{failure}");
     }

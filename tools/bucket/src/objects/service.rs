@@ -103,14 +103,8 @@ impl Service {
                 Err(error) if has_status(&error, "416") => return Ok(Some(Bytes::new())),
                 response => response?,
             };
-            let announced = response.range.end - response.range.start;
-            let bytes = response.bytes().await?;
-            if u64::try_from(bytes.len()) != Ok(announced) {
-                // The caller would take a short result for a truncated object.
-                let source = format!("received {} of {announced} bytes", bytes.len()).into();
-                return Err(object_store::Error::Generic { store: "S3", source });
-            }
-            Ok(Some(bytes))
+            // This fails if the body is shorter than announced.
+            Ok(Some(response.bytes().await?))
         })
         .await
     }
