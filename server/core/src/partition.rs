@@ -65,7 +65,7 @@ pub use machine::encode_queue_command;
 pub use machine::{Command, PartitionMachine};
 pub use plan::{Load, LoadedRead, PlannedRead};
 pub use state::{CompactionDecisions, PartitionState};
-pub use streamed::StreamedRead;
+pub use streamed::{StreamError, StreamedRead};
 pub use tiering::{Loss, Unconfirmed};
 pub use transactional_append::Enlistment;
 pub use transactions::{OPEN_TRANSACTIONS_MAX, OpenTransaction, PartitionTransactions};

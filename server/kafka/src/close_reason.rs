@@ -1,7 +1,7 @@
 //! The reasons for which the server closes a connection.
 
 use protocol::kafka::Malformed;
-use server_core::partition::PartitionReadError;
+use server_core::partition::StreamError;
 use std::io;
 
 /// The reason for closing a connection.
@@ -17,8 +17,8 @@ pub(super) enum CloseReason {
     TimedOut,
     #[error("too many bytes of requests or responses are in flight")]
     Busy,
-    #[error("the records of a response could not be read while it was sent: {0:?}")]
-    Unreadable(PartitionReadError),
+    #[error("a fetch was interrupted, and the client will repeat it: {0}")]
+    Interrupted(#[from] StreamError),
     #[error("malformed request: {0}")]
     Malformed(#[from] Malformed),
     #[error("version {version} of API {key} is not supported")]

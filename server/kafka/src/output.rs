@@ -74,10 +74,7 @@ impl ResponseBuffers {
         replicas: &Replicas,
     ) -> Result<(), CloseReason> {
         while let Some((mut backlog, following)) = self.backlogs.pop_front() {
-            while let Some(piece) = Box::pin(replicas.read_backlog(&mut backlog))
-                .await
-                .map_err(CloseReason::Unreadable)?
-            {
+            while let Some(piece) = Box::pin(replicas.read_backlog(&mut backlog)).await? {
                 self.bytes.extend(piece);
                 if backlog.bytes() > 0 {
                     self.write_chunks(stream).await?;

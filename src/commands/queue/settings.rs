@@ -26,7 +26,7 @@ pub(super) struct SettingArgs {
     /// The maximum number of locked records per partition; 2000 in a new queue
     #[arg(long, value_name = "COUNT")]
     locks_max: Option<u64>,
-    /// The delay before the second delivery, which doubles with each further one; none in a new
+    /// The delay before the second delivery, which doubles with each further one; 1s in a new
     /// queue
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     backoff: Option<Duration>,

@@ -8,13 +8,11 @@ use std::ops::RangeInclusive;
 /// The sizes of the reads whose buffers are reused.
 const REUSED_BYTES: RangeInclusive<usize> = (128 << 10)..=(1 << 20);
 /// The maximum number of idle buffers in the process.
-const SPARES_MAX: usize = 2;
+const SPARES_MAX: usize = 4;
 /// The unit in which those buffers are allocated, so that similar reads share them.
 const UNIT_BYTES: usize = 32 << 10;
 
 static SPARES: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
-static REUSE: std::sync::LazyLock<bool> =
-    std::sync::LazyLock::new(|| std::env::var("X_NO_REUSE").is_err()); // SCRATCH
 
 struct Reused(Vec<u8>);
 
@@ -36,9 +34,7 @@ impl Drop for Reused {
 
 /// Returns `len` bytes if `fill` reports that it has overwritten all of them.
 pub(super) fn filled(len: usize, fill: impl FnOnce(&mut [u8]) -> bool) -> Option<Bytes> {
-    if !REUSED_BYTES.contains(&len) || !*REUSE
-    /* SCRATCH */
-    {
+    if !REUSED_BYTES.contains(&len) {
         let mut buffer = vec![0; len];
         return fill(&mut buffer).then(|| buffer.into());
     }

@@ -20,8 +20,8 @@ use server_core::client_limits::MemoryReservation;
 use server_core::error::{Error, ErrorKind};
 use server_core::memory::memory_of;
 use server_core::partition::{
-    FetchFrom, Freshness, Load, LoadedRead, Partition, PartitionRead, PartitionReadError,
-    PlannedRead, ReadView, StreamedRead,
+    FetchFrom, Freshness, Load, LoadedRead, Partition, PartitionRead, PlannedRead, ReadView,
+    StreamError, StreamedRead,
 };
 use server_core::stages::{self, Stage};
 use std::collections::BTreeMap;
@@ -168,7 +168,7 @@ impl Replicas {
     pub async fn read_backlog(
         &self,
         backlog: &mut Backlog,
-    ) -> Result<Option<Vec<Bytes>>, PartitionReadError> {
+    ) -> Result<Option<Vec<Bytes>>, StreamError> {
         let Some(batches) = backlog.read.next_piece().await? else { return Ok(None) };
         self.traffic.record_fetched(backlog.topic, &batches, 0..u64::MAX);
         Ok(Some(batches.into_iter().map(RecordBatch::into_bytes).collect()))

@@ -6,16 +6,17 @@
 //! no part of such a response. Its retry is loaded whole, which reports or heals the cause.
 
 use super::plan::{PlannedRead, spend_budget};
-use super::{Partition, PartitionReadError, end_offset};
+use super::{Partition, end_offset};
 use protocol::batch::RecordBatch;
-use raft::Term;
+use raft::{Offset, Term};
+use std::io;
 use std::sync::atomic::Ordering;
 use storage::{BATCH_OVERHEAD_BYTES, ExactPart, Index, ReadPlan};
 
 /// The size from which a read is streamed. Smaller ones share their writes to the socket.
 const STREAMED_BYTES_MIN: usize = 128 << 10;
 /// The size limit of a piece, unless its first batch is larger.
-const PIECE_BYTES: usize = 256 << 10;
+const PIECE_BYTES: usize = 512 << 10;
 
 /// The batches with records that a Kafka client is about to get from a leader's log.
 pub struct StreamedRead {
@@ -25,6 +26,17 @@ pub struct StreamedRead {
     rest: ExactPart,
 }
 
+/// The reason why a stream cannot return what it has announced.
+#[derive(Debug, thiserror::Error)]
+pub enum StreamError {
+    #[error("{name}: retention, a trim or compaction has removed records from offset {from} on")]
+    Removed { name: String, from: Offset },
+    #[error("{name}: this replica no longer serves reads")]
+    NotLeader { name: String },
+    #[error(transparent)]
+    Unreadable(#[from] io::Error),
+}
+
 impl PlannedRead {
     /// Returns the read as a stream, if that pays and its size is within `bytes_max`.
     pub(super) fn to_streamed(&self, bytes_max: usize) -> Option<StreamedRead> {
@@ -32,7 +44,7 @@ impl PlannedRead {
         let rest = size.exact().filter(|exact| exact.from == offsets.start)?;
         // Only a response that is full anyway may end before its plan does.
         let is_complete = size.is_full() || rest.bytes == size.bytes();
-        let is_streamed = is_complete && *PIECE > 0 /* SCRATCH */
+        let is_streamed = is_complete
             && rest.bytes >= STREAMED_BYTES_MIN
             && (rest.bytes <= bytes_max || rest.bytes + BATCH_OVERHEAD_BYTES <= size.memory_min())
             && self.is_on_disk()
@@ -51,7 +63,7 @@ impl StreamedRead {
     }
 
     /// Returns the next batches, or `None` after the last one.
-    pub async fn next_piece(&mut self) -> Result<Option<Vec<RecordBatch>>, PartitionReadError> {
+    pub async fn next_piece(&mut self) -> Result<Option<Vec<RecordBatch>>, StreamError> {
         if self.rest.bytes == 0 {
             return Ok(None);
         }
@@ -62,10 +74,10 @@ impl StreamedRead {
         piece.map(Some)
     }
 
-    async fn read_piece(&mut self) -> Result<Vec<RecordBatch>, PartitionReadError> {
+    async fn read_piece(&mut self) -> Result<Vec<RecordBatch>, StreamError> {
         let ExactPart { from, end, bytes } = self.rest;
         let partition = &self.partition;
-        let piece_bytes = bytes.min(*PIECE);
+        let piece_bytes = bytes.min(PIECE_BYTES);
         // A piece that ends at a boundary of the index reads no byte that it does not return.
         let mut plan = ReadPlan::new(from, end, piece_bytes);
         partition.group.log().plan_from_memory(&mut plan);
@@ -80,14 +92,15 @@ impl StreamedRead {
             let read = move || group.read_blocking(from, end, bytes);
             partition.state.read_memory.on_thread(read).await??
         };
-        partition.check_present(&(from.get()..end.get()))?;
-        if partition.leader_term()? != self.term {
-            return Err(PartitionReadError::NotLeader { leader: None });
+        let name = || partition.group.name().to_owned();
+        if partition.leader_term() != Ok(self.term)
+            || partition.check_present(&(from.get()..end.get())).is_err()
+        {
+            return Err(StreamError::NotLeader { name: name() });
         }
         batches.retain(|batch| batch.record_count() > 0);
-        self.rest = rest_after(self.rest, &batches).ok_or_else(|| {
-            PartitionReadError::Broken(format!("the records from offset {from} on have changed"))
-        })?;
+        let rest = rest_after(self.rest, &batches);
+        self.rest = rest.ok_or_else(|| StreamError::Removed { name: name(), from })?;
         Ok(batches)
     }
 }
@@ -98,7 +111,3 @@ fn rest_after(rest: ExactPart, batches: &[RecordBatch]) -> Option<ExactPart> {
     let bytes = rest.bytes.checked_sub(batches.iter().map(|batch| batch.bytes().len()).sum())?;
     Some(ExactPart { from, bytes, ..rest })
 }
-
-static PIECE: std::sync::LazyLock<usize> = std::sync::LazyLock::new(|| {
-    std::env::var("X_PIECE").map_or(PIECE_BYTES, |it| it.parse().unwrap_or(1))
-}); // SCRATCH
