@@ -16,6 +16,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, watch};
 
+/// How much longer than the rebalance delay the first member of a group waits. A new client fetches
+/// its topics' metadata up to 100 ms after it has connected. kafka-python assigns nothing if it
+/// leads the group before that, and can then miss the rebalance that would correct it.
+const METADATA_DELAY: Duration = Duration::from_millis(200);
+
 /// The classic groups of a coordinator that this node leads.
 #[derive(Debug)]
 pub(super) struct ClassicGroups {
@@ -79,10 +84,10 @@ pub(super) fn member_topics(member: &ClassicMember, group: &ClassicGroup) -> Vec
 }
 
 impl ClassicGroups {
-    pub(super) fn new(committed: GroupsReader, first_delay: Duration) -> Self {
+    pub(super) fn new(committed: GroupsReader, rebalance_delay: Duration) -> Self {
         Self {
             committed,
-            first_delay,
+            first_delay: rebalance_delay + METADATA_DELAY,
             leader_state: Mutex::default(),
             changes: watch::Sender::new(0),
         }
