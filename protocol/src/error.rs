@@ -249,6 +249,14 @@ rows! {
     /// Some records of the request were appended, and others failed. `offsets` has the result of
     /// each, and `retriable` is true if that of every failure is.
     PartlyAppended     = 500 50005 UNKNOWN_SERVER_ERROR final Unknown;
+    /// The key has no record, or its newest record is a tombstone.
+    UnknownKey         = 404 40411 NONE final NotAppended;
+    /// The key has records in several partitions, so none of them is known to be the newest.
+    SplitKey           = 409 40911 INVALID_REQUEST final NotAppended;
+    /// The condition on a key does not hold. The response includes the key's current version.
+    VersionMismatch    = 412 41202 INVALID_REQUEST final NotAppended;
+    /// A record of the key belongs to a transaction that is still open.
+    UndecidedKey       = 503 50310 CONCURRENT_TRANSACTIONS retriable NotAppended;
 }
 
 /// The error for an invalid value, such as a topic name that contains a space.

@@ -42,3 +42,6 @@ pub const SHARED_WAIT_LEVEL: u32 = 8;
 
 /// The call that claims or appends many dead letters of one partition.
 pub const BULK_LETTERS_LEVEL: u32 = 8;
+
+/// The calls that read and conditionally write a key, and the topic setting `key.index`.
+pub const KEYS_LEVEL: u32 = 8;

@@ -45,6 +45,7 @@ pub use adapter::differences::{Difference, Differences, Side, Subject};
 pub use counters::{GroupCounters, PipelineCounters};
 pub use fitness::Unfit;
 pub use followers::{FollowerObserver, StoredBy};
+pub use group::append_lock::Condition;
 pub use group::capture::Captured;
 pub use group::finding::{Finding, MissingRecords};
 pub use group::handle::{Group, GroupSpec, ReplicaProgress};

@@ -14,6 +14,7 @@ use crate::counters::{GroupCounters, PipelineCounters, RaftCounters};
 use crate::doubt;
 use crate::fitness::{Unfit, UnfitNodes};
 use crate::group::announcer::{self, LeadershipChangeLogger};
+use crate::group::append_lock::AppendLock;
 use crate::group::budget::ProposalBudget;
 use crate::group::divergence::Divergence;
 use crate::group::incomplete::receive_gap_report;
@@ -497,7 +498,7 @@ impl Node {
             gathering: parking_lot::Mutex::default(),
             pacer: Arc::clone(&self.inner.pacer),
             forced_pacing: Arc::clone(&self.inner.forced_pacing),
-            append_lock: Arc::default(),
+            append_lock: AppendLock::default(),
             command_lock: tokio::sync::RwLock::default(),
             liveness,
             loss,

@@ -1,5 +1,6 @@
 //! A handle to one Raft group on this node.
 
+use super::append_lock::Condition;
 use super::finding::{Finding, UNKNOWN_END};
 use super::proposal::{
     Ordered, Payload, Proposal, Request, enqueue, leading_term, propose_sequence,
@@ -320,7 +321,21 @@ impl Group {
         follower_observer: Option<Arc<dyn FollowerObserver>>,
         deadline: Instant,
     ) -> impl Future<Output = Result<Queued, NotAppended>> {
-        enqueue(&self.inner, Request::new(proposal, ordered, follower_observer), deadline)
+        self.enqueue_if(proposal, None, ordered, follower_observer, deadline)
+    }
+
+    /// Does what [`Group::enqueue`] does. A batch without an expected end may have a condition, and
+    /// is rejected as `Busy` if that does not hold.
+    pub fn enqueue_if(
+        &self,
+        proposal: Proposal,
+        condition: Option<Arc<dyn Condition>>,
+        ordered: Option<Ordered>,
+        follower_observer: Option<Arc<dyn FollowerObserver>>,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Queued, NotAppended>> {
+        let request = Request::new(proposal, ordered, follower_observer).with_condition(condition);
+        enqueue(&self.inner, request, deadline)
     }
 
     /// Appends `batches` contiguously, starting at exactly the offset `base_offset`. Returns once

@@ -16,6 +16,7 @@
 //! node is, the longer its rounds take and the more batches share each, with nothing to tune.
 //! While many groups are busy, the [pacer](crate::pacer) also aligns their rounds.
 
+use super::append_lock::AppendLockGuard;
 use super::outcome::{NotAppended, Outcome};
 use super::ticket::{ProposalObserver, Ticket};
 use crate::followers::FollowerObserver;
@@ -24,7 +25,7 @@ use protocol::batch::RecordBatch;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use storage::{EntryKind, Term, planted};
-use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, OwnedSemaphorePermit};
+use tokio::sync::OwnedSemaphorePermit;
 
 /// The waiting payload from which batches are no longer held, because a larger round would not be
 /// cheaper per byte.
@@ -37,15 +38,6 @@ pub(super) enum Content {
     /// Records, and the size limit of a batch that they may be merged into, or 0.
     Batch(RecordBatch, usize),
     Other(EntryKind, Bytes),
-}
-
-/// A shared or exclusive lock for appending data to a group.
-#[expect(dead_code, reason = "the guards are only held until dropped")]
-pub(super) enum AppendLockGuard {
-    /// Other proposals may append concurrently.
-    Shared(OwnedRwLockReadGuard<()>),
-    /// No other data is in flight, so the log end offset changes only as its holders expect.
-    Exclusive(Arc<OwnedRwLockWriteGuard<()>>),
 }
 
 /// An admitted proposal. It keeps its memory budget and its lock until openraft is done with it,

@@ -18,6 +18,7 @@
 //!   purger      purges the log as its records are released
 //!   state       the state that all of the above share
 //!   inbox       the order of proposals, and when they start a round
+//!   append_lock which batches may be in flight together
 //!   ticket      the progress of one proposal
 //!   budget      the limit on in-flight proposal bytes
 //!   stall       detects a follower that cannot flush
@@ -29,6 +30,7 @@
 //! ```
 
 pub(crate) mod announcer;
+pub(crate) mod append_lock;
 pub(crate) mod budget;
 pub(crate) mod capture;
 mod comparison;

@@ -1,7 +1,8 @@
 //! Admits proposals to the inbox of their group. The usual proposal finds everything available and
 //! never waits here. Any failure here is definite; `outcome` has the meaning of each result.
 
-use super::inbox::{Admitted, AppendLockGuard, Content};
+use super::append_lock::{AppendLockGuard, Condition};
+use super::inbox::{Admitted, Content};
 use super::outcome::{Acks, NotAppended, Outcome};
 use super::round;
 use super::state::{GroupHealth, Inner};
@@ -14,7 +15,6 @@ use protocol::batch::RecordBatch;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::{EntryKind, Offset, Term, planted};
-use tokio::sync::OwnedRwLockWriteGuard;
 use tokio::time::{Instant, timeout_at};
 
 /// The maximum delay between heartbeats while a proposal waits for the leader's lease (its group
@@ -81,6 +81,7 @@ pub(super) struct Request {
     term: Option<Term>,
     observer: Option<Arc<dyn ProposalObserver>>,
     follower_observer: Option<Arc<dyn FollowerObserver>>,
+    condition: Option<Arc<dyn Condition>>,
 }
 
 impl Request {
@@ -101,7 +102,11 @@ impl Request {
             Payload::Trim(offset) => Content::Other(EntryKind::Trim, trim_payload(offset)),
         };
         let (term, observer) = ordered.map(|ordered| (ordered.term, ordered.observer)).unzip();
-        Self { content, acks, expected_end, term, observer, follower_observer }
+        Self { content, acks, expected_end, term, observer, follower_observer, condition: None }
+    }
+
+    pub(super) fn with_condition(self, condition: Option<Arc<dyn Condition>>) -> Self {
+        Self { condition, ..self }
     }
 
     /// Creates the request for a [pack or an index of packs](storage::pack) in `term`.
@@ -113,6 +118,7 @@ impl Request {
             term: Some(term),
             observer: None,
             follower_observer: None,
+            condition: None,
         }
     }
 }
@@ -123,15 +129,29 @@ pub(super) async fn enqueue(
     request: Request,
     deadline: Instant,
 ) -> Result<Queued, NotAppended> {
-    let Request { content, mut acks, expected_end, term: required, observer, follower_observer } =
-        request;
-    leading_term(group, deadline).await?;
+    let Request {
+        content,
+        mut acks,
+        expected_end,
+        term: mut required,
+        observer,
+        follower_observer,
+        condition,
+    } = request;
+    let first_term = leading_term(group, deadline).await?;
     let budget = group.proposal_budget.take(content.payload().len(), deadline).await?;
     let lock = match (&content, expected_end) {
         (_, Some(_)) => {
-            Some(AppendLockGuard::Exclusive(Box::pin(lock_exclusive(group, deadline)).await?))
+            Some(AppendLockGuard::Exclusive(Box::pin(group.append_lock.exclusive(deadline)).await?))
         }
-        (Content::Batch(..), None) => Some(lock_shared(group, deadline).await?),
+        (Content::Batch(..), None) => Some(match condition {
+            None => group.append_lock.shared(deadline).await?,
+            Some(condition) => {
+                // Another leader may append after the check, but not within this term.
+                required.get_or_insert(first_term);
+                Box::pin(lock_if(group, &*condition, deadline)).await?
+            }
+        }),
         (Content::Other(..), None) => {
             if group.command_lock.try_read().is_err() {
                 let released = Box::pin(timeout_at(deadline, group.command_lock.read())).await;
@@ -189,7 +209,7 @@ pub(super) async fn propose_sequence(
     let mut queued = Vec::with_capacity(batches.len());
     let admission = async {
         leading_term(group, deadline).await?;
-        let lock = lock_exclusive(group, deadline).await?;
+        let lock = group.append_lock.exclusive(deadline).await?;
         let term = leading_term(group, deadline).await?;
         if !planted!(CopyUnchecked) {
             check_log_end(group, base_offset)?;
@@ -230,7 +250,7 @@ pub(super) async fn propose_when_idle(
 ) -> Result<Queued, NotAppended> {
     let term = leading_term(group, deadline).await?;
     let busy = |_elapsed| NotAppended::Busy;
-    let lock = lock_exclusive(group, deadline).await?;
+    let lock = group.append_lock.exclusive(deadline).await?;
     let _commands = timeout_at(deadline, group.command_lock.write()).await.map_err(busy)?;
     let command = timeout_at(deadline, command).await.map_err(busy)??;
     let budget = group.proposal_budget.take(command.len(), deadline).await?;
@@ -295,23 +315,15 @@ async fn require_lease(group: &Inner, term: Term, deadline: Instant) -> Result<(
     Ok(())
 }
 
-async fn lock_shared(group: &Inner, deadline: Instant) -> Result<AppendLockGuard, NotAppended> {
-    let lock = || Arc::clone(&group.append_lock);
-    let guard = match lock().try_read_owned() {
-        Ok(guard) => Ok(guard),
-        Err(_locked) => Box::pin(timeout_at(deadline, lock().read_owned())).await,
-    };
-    guard.map(AppendLockGuard::Shared).map_err(|_elapsed| NotAppended::Busy)
-}
-
-/// Acquires the append lock exclusively, so that no data is in flight and the log end offset is
-/// stable.
-async fn lock_exclusive(
+/// Acquires the append lock for a conditional batch. Fails with `Busy` unless the condition holds.
+async fn lock_if(
     group: &Inner,
+    condition: &dyn Condition,
     deadline: Instant,
-) -> Result<Arc<OwnedRwLockWriteGuard<()>>, NotAppended> {
-    let guard = timeout_at(deadline, Arc::clone(&group.append_lock).write_owned()).await;
-    guard.map(Arc::new).map_err(|_elapsed| NotAppended::Busy)
+) -> Result<AppendLockGuard, NotAppended> {
+    let joint = group.append_lock.joint(deadline).await?;
+    let guard = timeout_at(deadline, condition.check()).await.ok().flatten();
+    Ok(AppendLockGuard::Conditional(joint, guard.ok_or(NotAppended::Busy)?))
 }
 
 fn check_log_end(group: &Inner, expected: Offset) -> Result<(), NotAppended> {

@@ -1,6 +1,7 @@
 //! The state that a group's handles, proposals and supervisor share.
 
 use super::announcer::LeadershipChangeLogger;
+use super::append_lock::AppendLock;
 use super::budget::ProposalBudget;
 use super::divergence::Divergence;
 use super::inbox::Inbox;
@@ -73,9 +74,7 @@ pub(crate) struct Inner {
     pub(crate) gathering: parking_lot::Mutex<Gathering>,
     pub(crate) pacer: Arc<Pacer<Weak<Inner>>>,
     pub(crate) forced_pacing: Arc<ForcedPacing>,
-    /// The append lock: shared for ordinary appends, exclusive for appends that expect a specific
-    /// log end offset.
-    pub(crate) append_lock: Arc<RwLock<()>>,
+    pub(crate) append_lock: AppendLock,
     /// Held exclusively to hold back the entries that take no offsets.
     pub(crate) command_lock: RwLock<()>,
     pub(crate) liveness: Arc<ReplicaLiveness>,

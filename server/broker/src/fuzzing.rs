@@ -12,6 +12,7 @@ use super::groups::{
     GetPartitionCommits, GetPositions, GetResets, Join, Leave, ListGroups, MemberHeartbeat, Seek,
     Subscribe,
 };
+use super::keys::KeepIndex;
 use super::lag::{GetFirstReads, ShareReadStarts};
 use super::limits::GetLimits;
 use super::monitor::{GetActivity, GetEventHistory, GetLagHistory, GetSavedSamples};
@@ -26,11 +27,11 @@ use super::repair::diagnose::Diagnose;
 use super::repair::discard::{DiscardEntries, HealAt, SettleLoss};
 use super::repair::recover::InspectReplicas;
 use super::replicas::{
-    AppendBatch, AppendKeyed, AppendLetter, AwaitReadable, BulkLetters, ClaimKey, ConfirmFollower,
-    CopyBatches, CopyTransactions, CountRecords, DiskTopics, EndCopied, FetchBatches, FindKey,
-    FindOldest, GetExpiryEnd, GetHeldBack, GetHistory, GetStableEnds, GetTail,
-    GetTransactionHistory, ReadBatches, ReadForLeader, ReadReplica, ReadUndecided, ReadWithMarkers,
-    ReportDiskUsage, ReportScarceInodes, SkipRecords, TrimLog,
+    AppendBatch, AppendKeyed, AppendLetter, AwaitReadable, BulkLetters, ClaimKey, Conditional,
+    ConfirmFollower, CopyBatches, CopyTransactions, CountRecords, DiskTopics, EndCopied,
+    FetchBatches, FindKey, FindOldest, GetExpiryEnd, GetHeldBack, GetHistory, GetStableEnds,
+    GetTail, GetTransactionHistory, QueryKey, ReadBatches, ReadForLeader, ReadReplica,
+    ReadUndecided, ReadWithMarkers, ReportDiskUsage, ReportScarceInodes, SkipRecords, TrimLog,
 };
 use super::routing::{Call, GetLeaders, GetPermit, reencode_reply, reencode_request};
 use super::transactions::{
@@ -177,4 +178,9 @@ pub const CALLS: &[Row] = &[
     codec::<GetObstacles>(),
     codec::<DiskTopics>(),
     codec::<ReportScarceInodes>(),
+    codec::<QueryKey>(),
+    codec::<KeepIndex>(),
+    codec::<Conditional<AppendBatch>>(),
+    codec::<Conditional<AppendKeyed>>(),
+    codec::<Conditional<AppendInTransaction>>(),
 ];

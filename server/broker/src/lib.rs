@@ -10,6 +10,7 @@
 //!     ├── read     ── fetches from several partitions, and topic search
 //!     ├── planner  ── which brokers have which replicas, as pure functions
 //!     ├── cluster  ── topics, brokers, health; changes of the metadata; membership
+//!     ├── keys     ── the newest record, the history and the stream of a key
 //!     ├── access   ── authentication and authorization
 //!     ├── lag      ── what counts as the lag of a consumer group
 //!     ├── groups   ── consumer groups and their coordinators
@@ -37,6 +38,7 @@ mod copies;
 pub mod fuzzing;
 mod groups;
 mod guard;
+mod keys;
 mod lag;
 mod limits;
 mod maintenance;
@@ -76,6 +78,7 @@ pub use groups::{
 };
 pub use groups::{FIRST_EPOCH, member_host};
 pub use guard::{Consent, Guard, GuardedChange, NewStarts};
+pub use keys::{FoundKey, KeyAddress, KeyFollower, Keys, Lookup, StreamPosition};
 pub use lag::{ConnectionReads, ReadStarts};
 pub use limits::LimitUse;
 pub use maintenance::{HeldTopic, Holds};
@@ -141,6 +144,7 @@ struct BrokerComponents {
     router: Arc<Router>,
     replicas: Arc<Replicas>,
     cluster: Arc<Cluster>,
+    keys: Arc<Keys>,
     groups: Arc<ConsumerGroups>,
     transactions: Arc<Transactions>,
     queues: Arc<Queues>,
@@ -161,6 +165,11 @@ impl Broker {
     /// Returns the interface for producing to and fetching from the cluster's partitions.
     pub fn replicas(&self) -> &Replicas {
         &self.components.replicas
+    }
+
+    /// Returns the interface for requests by key.
+    pub fn keys(&self) -> &Arc<Keys> {
+        &self.components.keys
     }
 
     /// Returns the interface for topics, brokers and health.

@@ -14,6 +14,7 @@ use super::groups::{
     GetHolds, GetOffsetsWithStability, GetPartitionCommits, GetPositions, GetResets, Join, Leave,
     ListGroups, MemberHeartbeat, Seek, StartAddedPartitions, Subscribe,
 };
+use super::keys::KeepIndex;
 use super::lag::{GetFirstReads, ShareReadStarts};
 use super::limits::GetLimits;
 use super::maintenance::GetHeldTopics;
@@ -29,11 +30,12 @@ use super::repair::diagnose::Diagnose;
 use super::repair::discard::{DiscardEntries, HealAt, SettleLoss};
 use super::repair::recover::InspectReplicas;
 use super::replicas::{
-    AppendBatch, AppendKeyed, AppendLetter, AwaitReadable, BulkLetters, ClaimKey, ConfirmFollower,
-    CopyBatches, CopyTransactions, CountRecords, DiskTopics, EndCopied, FetchBatches, FindKey,
-    FindOldest, GetExpiryEnd, GetHeldBack, GetHistory, GetRevision, GetStableEnds, GetTail,
-    GetTransactionHistory, ReadBatches, ReadForLeader, ReadReplica, ReadUndecided, ReadWithMarkers,
-    ReportDiskUsage, ReportScarceInodes, SkipRecords, TrimLog,
+    AppendBatch, AppendKeyed, AppendLetter, AwaitReadable, BulkLetters, ClaimKey, Conditional,
+    ConfirmFollower, CopyBatches, CopyTransactions, CountRecords, DiskTopics, EndCopied,
+    FetchBatches, FindKey, FindOldest, GetExpiryEnd, GetHeldBack, GetHistory, GetRevision,
+    GetStableEnds, GetTail, GetTransactionHistory, QueryKey, ReadBatches, ReadForLeader,
+    ReadReplica, ReadUndecided, ReadWithMarkers, ReportDiskUsage, ReportScarceInodes, SkipRecords,
+    TrimLog,
 };
 use super::routing::{
     Call, GetLeaders, GetPermit, Lateness, NotServed, Peers, Permit, RELAY_KIND, Serve, Target,
@@ -124,6 +126,26 @@ impl PeerService {
                 call.append = replicas.validate_append(&raw.target, call.append).await?;
                 Ok(raw.prepare_decoded(replicas, call, terms))
             }
+            Conditional::<AppendBatch>::KIND => {
+                let (mut call, terms) = raw.decode::<Conditional<AppendBatch>>()?;
+                _admitted = replicas.admission().produce(call.call.batch.bytes().len())?;
+                call.call = replicas.validate_append(&raw.target, call.call).await?;
+                Ok(raw.prepare_decoded(replicas, call, terms))
+            }
+            Conditional::<AppendKeyed>::KIND => {
+                let (mut call, terms) = raw.decode::<Conditional<AppendKeyed>>()?;
+                _admitted = replicas.admission().produce(call.call.append.batch.bytes().len())?;
+                call.call.append = replicas.validate_append(&raw.target, call.call.append).await?;
+                Ok(raw.prepare_decoded(replicas, call, terms))
+            }
+            Conditional::<AppendInTransaction>::KIND => {
+                raw.prepare::<Conditional<AppendInTransaction>>(transactions)
+            }
+            QueryKey::KIND => {
+                _admitted = replicas.admission().fetch()?;
+                raw.prepare::<QueryKey>(replicas)
+            }
+            KeepIndex::KIND => raw.prepare::<KeepIndex>(replicas),
             ClaimKey::KIND => raw.prepare::<ClaimKey>(replicas),
             FindKey::KIND => raw.prepare::<FindKey>(replicas),
             AppendLetter::KIND => {

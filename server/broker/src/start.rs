@@ -6,6 +6,7 @@ use super::cluster::{
 };
 use super::copies::Copies;
 use super::groups::ConsumerGroups;
+use super::keys::{Indexer, Keys};
 use super::maintenance::{
     Balancer, Compactor, Holds, KeyMemory, Mover, Reconciler, RetentionEnforcer, Scrubber,
     count_records, seal_early,
@@ -290,6 +291,12 @@ impl BrokerComponents {
             tasks.clone(),
         );
         Self {
+            keys: Arc::new(Keys::new(
+                Arc::clone(&router),
+                Arc::clone(&replicas),
+                Arc::clone(&cluster),
+                tasks.clone(),
+            )),
             compaction: KeyMemory::new(replicas.node_memory().budgets.compaction),
             holds: Arc::new(Holds::new(
                 Arc::clone(&router),
@@ -376,6 +383,8 @@ impl BrokerComponents {
         });
         tasks.spawn("scrub", scrubber.run(Arc::clone(&self.repairs)));
         tasks.spawn("count records", count_records(replicas()));
+        let indexer = Indexer { router: router(), replicas: replicas(), tasks: tasks.clone() };
+        tasks.spawn("index keys", indexer.run());
         let compactor = Compactor {
             router: router(),
             cluster: cluster(),

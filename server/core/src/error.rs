@@ -38,6 +38,8 @@ pub struct ErrorDetails {
     pub cause: Option<ErrorCause>,
     /// The offsets of which no copy is left. Never empty, and known at both ends.
     pub lost: Option<Range<u64>>,
+    /// The current version of a key whose condition does not hold.
+    pub version: Option<Box<str>>,
 }
 
 /// The value that the partition expected from an idempotent producer.

@@ -11,6 +11,8 @@
 //!   digest               ── summarizes the committed records, to compare replicas
 //!   follower             ── reads from a follower, under a lease from its leader
 //!   isolation            ── hides markers and aborted batches from readers
+//!   key_indexing         ── keeps the index of keys up to date
+//!   key_reads, key_check ── read the records of a key, and check conditions on it
 //!   lookup               ── looks up epoch end offsets, the maximum timestamp, and whether records
 //!                           are available
 //!   plan                 ── finds the size of a read, and loads it within its reserved memory
@@ -36,6 +38,9 @@ mod damaged;
 mod digest;
 mod follower;
 mod isolation;
+mod key_check;
+mod key_indexing;
+mod key_reads;
 mod lookup;
 mod losses;
 mod machine;
@@ -59,6 +64,9 @@ pub use digest::{Contents, Digest, DigestError};
 pub use follower::{FollowerLease, FollowerState};
 pub use isolation::ReadView;
 pub use isolation::{PartitionRead, StableEnds};
+pub use key_check::{KeyCheck, KeyRefusal};
+pub use key_indexing::{KeyError, PartitionKeys};
+pub use key_reads::{KeyPage, KeyQuery};
 pub use lookup::EpochEnd;
 pub use lookup::epoch_starts;
 pub use machine::encode_queue_command;

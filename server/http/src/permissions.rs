@@ -206,6 +206,7 @@ const ROUTE_PERMISSIONS: &[(&str, &str, RequiredPermission)] = &[
     ),
     ("POST", "/v1/topics/{topic}/partitions/{partition}/copy", RequiredPermission::Copy),
     ("POST", "/v1/topics/{topic}/partitions/{partition}/copy/end", RequiredPermission::Copy),
+    ("PUT DELETE", "/v1/topics/{topic}/keys/{key}", RequiredPermission::Topic(Write)),
     ("GET", "/v1/topics/*", RequiredPermission::Topic(Read)),
     ("POST", "/v1/topics/*", RequiredPermission::Topic(Write)),
     ("GET", "/v1/queues", RequiredPermission::Authenticated),

@@ -3,6 +3,7 @@
 //! `application/problem+json` if the client asks for that.
 
 use super::codec::{idempotence, media};
+use crate::codec::key::add_version;
 use crate::derives::ToSchema;
 use axum::body::Body;
 use axum::http::{
@@ -81,6 +82,9 @@ pub(super) struct ErrorBody<'a> {
     /// The last of these offsets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) last_lost_offset: Option<u64>,
+    /// For a failed condition on a key that has a record, the key's current version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) version: Option<&'a str>,
 }
 
 /// A refusal of the schema registry.
@@ -122,12 +126,14 @@ impl<'a> RecordError<'a> {
 /// unknown if the failure kept this one from looking for the others.
 const fn outcome_of(kind: ErrorKind, has_key: bool) -> WriteOutcome {
     use ErrorKind::{
-        ForeignOrigin, NotAllowed, PartitionBroken, Unauthenticated, UnknownCluster, WrongHost,
+        ForeignOrigin, NotAllowed, PartitionBroken, SplitKey, Unauthenticated, UnknownCluster,
+        WrongHost,
     };
     let row = kind.row();
     let is_turned_away =
         matches!(kind, ForeignOrigin | NotAllowed | Unauthenticated | UnknownCluster | WrongHost);
-    let may_hide_attempt = row.retriable || is_turned_away || matches!(kind, PartitionBroken);
+    let may_hide_attempt =
+        row.retriable || is_turned_away || matches!(kind, PartitionBroken | SplitKey);
     if has_key && may_hide_attempt { WriteOutcome::Unknown } else { row.outcome }
 }
 
@@ -234,6 +240,7 @@ impl ErrorRenderContext {
             cause: error.details.cause,
             first_lost_offset: error.details.lost.as_ref().map(|lost| lost.start),
             last_lost_offset: error.details.lost.as_ref().map(|lost| lost.end.saturating_sub(1)),
+            version: error.details.version.as_deref(),
         };
         let rendered = if self.content_type == PROBLEM_JSON {
             let title = StatusCode::from_u16(row.status).ok();
@@ -252,6 +259,9 @@ impl ErrorRenderContext {
         if let Some((start, end)) = error.range {
             headers.insert(LOG_START_OFFSET, start.into());
             headers.insert(HIGH_WATERMARK, end.into());
+        }
+        if let Some(version) = &error.details.version {
+            add_version(headers, version);
         }
         if let Some(sequence) = expected_seq {
             headers.insert(PRODUCER_EXPECTED_SEQ, sequence.into());

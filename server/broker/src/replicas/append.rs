@@ -23,6 +23,7 @@ use super::normalize::{check_timestamp, missing_key, normalize_batch};
 use super::sticky_partitioner::RoundRobinSlot;
 use super::{AppendBatch, Durability, Idempotence, KeyedRequest, Produced, Replicas};
 use crate::routing::Target;
+use bytes::Bytes;
 use futures::future::{FutureExt, join_all};
 use protocol::batch::{BatchBuilder, Compression, RecordBatch};
 use protocol::partitioner::{Murmur2, Partitioner};
@@ -31,8 +32,9 @@ use raft::{Acks, Offset};
 use server_core::error::{Error, ErrorKind, WriteOutcome};
 use server_core::metadata::Topic;
 use server_core::metadata::settings::{BATCH_BYTES_MAX, SchemaValidation};
+use server_core::record_keys::{Expected, KeyCondition};
 use server_core::stages::{self, TRACE_PARENT};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::planted;
 use tokio::time::Instant;
@@ -90,6 +92,8 @@ pub struct Append<'a> {
     locations: Vec<RecordLocation>,
     /// Whether the client built the batches, whose records were therefore not checked one by one.
     is_prebuilt: bool,
+    /// The keys whose partition was looked up, with their conditions.
+    placed: BTreeMap<Bytes, (u32, Option<Expected>)>,
 }
 
 /// The finished batches of a request for one partition.
@@ -98,6 +102,8 @@ pub(crate) struct PartitionBatches {
     pub(crate) partition: u32,
     pub(crate) target: Target,
     pub(crate) batches: Vec<RecordBatch>,
+    /// The conditions on its keys. With any, there is one batch.
+    pub(crate) conditions: Vec<KeyCondition>,
 }
 
 /// The records for one partition.
@@ -184,6 +190,7 @@ impl<'a> Append<'a> {
             partitions: Vec::new(),
             locations: Vec::new(),
             is_prebuilt: false,
+            placed: BTreeMap::new(),
         })
     }
 
@@ -218,6 +225,7 @@ impl<'a> Append<'a> {
             trace: self.trace.clone(),
             partitions: Vec::new(),
             locations: Vec::new(),
+            placed: self.placed.clone(),
             ..*self
         }
     }
@@ -239,6 +247,12 @@ impl<'a> Append<'a> {
             return usize::try_from(BATCH_BYTES_MAX).unwrap_or(usize::MAX);
         }
         self.topic.settings.batch_bytes_max()
+    }
+
+    /// Sends the records of `key` that are added from now on to `partition`. They are appended only
+    /// if the key is as `expected` there.
+    pub fn place(&mut self, key: Bytes, partition: PartitionId, expected: Option<Expected>) {
+        self.placed.insert(key, (partition.0, expected));
     }
 
     /// Returns the number of results that the append will have.
@@ -384,10 +398,9 @@ impl<'a> Append<'a> {
         let partitions = self.seal()?;
         let bytes =
             partitions.iter().flat_map(|it| &it.batches).map(|batch| batch.bytes().len()).sum();
-        if options.expected_end.is_some() && partitions.iter().any(|it| it.batches.len() > 1) {
-            let message = "a conditional append must fit in one batch, but these records exceed the \
-            topic's max.message.bytes";
-            return Err(Error::new(ErrorKind::RecordTooLarge, message));
+        let is_atomic = options.expected_end.is_some() || !self.placed.is_empty();
+        if is_atomic && partitions.iter().any(|it| it.batches.len() > 1) {
+            return Err(not_one_batch());
         }
         let is_split = partitions.iter().map(|it| it.batches.len()).sum::<usize>() > 1;
         if is_split && !self.may_be_stored() {
@@ -403,13 +416,11 @@ impl<'a> Append<'a> {
                 .try_for_each(|batch| super::check_acks(batch, options.acks))?;
             request.claim(replicas, options.deadline).await?;
         }
-        let appends = partitions.into_iter().map(
-            |PartitionBatches { partition, target, batches, .. }| {
-                let results =
-                    replicas.append_in_order(&topic, target, batches, keyed, options).boxed();
-                results.map(move |results| (partition, results))
-            },
-        );
+        let appends = partitions.into_iter().map(|batches| {
+            let partition = batches.partition;
+            let results = replicas.append_in_order(&topic, batches, keyed, options).boxed();
+            results.map(move |results| (partition, results))
+        });
         Ok(AppendResult { partitions: join_all(appends).await, locations, bytes })
     }
 
@@ -451,9 +462,17 @@ impl<'a> Append<'a> {
                 self.topic.partition(PartitionId(partition)).expect("the partition was checked");
             let target = Target::from_placement(format!("{name}-{partition}"), placement);
             let batches = queue.seal(self.compression, &self.idempotence, batch_bytes_max);
-            PartitionBatches { topic: name.clone(), partition, target, batches }
+            let placed = self.placed.iter().filter(|(_, (place, _))| *place == partition);
+            let conditions = placed.filter_map(|(key, (_, expected))| {
+                Some(KeyCondition { key: key.clone(), expected: (*expected)? })
+            });
+            let conditions = conditions.collect();
+            PartitionBatches { topic: name.clone(), partition, target, batches, conditions }
         });
         let sealed: Vec<_> = sealed.collect();
+        if sealed.iter().any(|it| !it.conditions.is_empty() && it.batches.len() > 1) {
+            return Err(not_one_batch());
+        }
         let sizes = sealed.iter().flat_map(|it| &it.batches).map(|batch| batch.bytes().len());
         if let Some(slot) = &self.slot {
             slot.add_bytes(sizes.clone().sum());
@@ -477,7 +496,9 @@ impl<'a> Append<'a> {
         {
             return Ok((fixed.0 + 1) % partitions);
         }
-        match (self.fixed_partition, record.partition) {
+        let placed = record.key.and_then(|key| self.placed.get(key));
+        let fixed = placed.map(|(partition, _)| PartitionId(*partition)).or(self.fixed_partition);
+        match (fixed, record.partition) {
             (Some(fixed), None) => Ok(fixed.0),
             (Some(fixed), Some(requested)) if fixed.0 == requested => Ok(requested),
             (Some(fixed), Some(requested)) => {
@@ -562,8 +583,7 @@ impl Replicas {
     async fn append_in_order(
         &self,
         topic: &Topic,
-        target: Target,
-        batches: Vec<RecordBatch>,
+        PartitionBatches { target, batches, conditions, .. }: PartitionBatches,
         keyed: Option<&KeyedRequest>,
         options: AppendOptions,
     ) -> Vec<Result<Produced, Error>> {
@@ -574,8 +594,9 @@ impl Replicas {
                 let message = format!("not sent: an earlier batch for {} failed", target.name);
                 Err(Error::new(ErrorKind::NoLeader, message))
             } else {
-                let append = AppendBatch { batch, acks, expected_end };
-                self.append_batch(topic, &target, append, keyed, deadline).await
+                let append = AppendBatch { batch, acks, expected_end, check: None };
+                self.append_batch(topic, &target, (append, conditions.clone()), keyed, deadline)
+                    .await
             };
             results.push(outcome);
         }
@@ -689,6 +710,12 @@ fn finish(batch: BatchBuilder, codec: Compression, bytes_max: usize) -> RecordBa
         return batch;
     }
     batch.recompress(Compression::None, plain_bytes).expect("a locally built batch is valid")
+}
+
+fn not_one_batch() -> Error {
+    let message = "a conditional append, or one to a key, must fit in one batch, but these records \
+                   exceed the topic's max.message.bytes";
+    Error::new(ErrorKind::RecordTooLarge, message)
 }
 
 fn too_large(topic: &TopicName, subject: &str, bytes_max: usize) -> Error {

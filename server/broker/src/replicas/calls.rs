@@ -10,9 +10,10 @@ use protocol::batch::RecordBatch;
 use raft::{Acks, Offset};
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ExpectedProducerState};
-use server_core::partition::{FetchFrom, Freshness, LogEnds, PartitionRead, StableEnds};
+use server_core::partition::{FetchFrom, Freshness, KeyCheck, LogEnds, PartitionRead, StableEnds};
 use server_core::producers::ProducerId;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 use storage::{DiskSpace, DiskState};
 
@@ -23,6 +24,8 @@ pub(crate) struct AppendBatch {
     pub(crate) acks: Acks,
     /// Append only if the next record would get this offset.
     pub(crate) expected_end: Option<Offset>,
+    /// The conditions on keys, which only the leader sets.
+    pub(crate) check: Option<Arc<KeyCheck>>,
 }
 
 impl AppendBatch {
@@ -66,7 +69,7 @@ impl Message for AppendBatch {
     }
 
     fn from_parts((acks, expected_end): Self::Control, batches: Bytes) -> io::Result<Self> {
-        Ok(Self { batch: decode_batch(batches)?, acks, expected_end })
+        Ok(Self { batch: decode_batch(batches)?, acks, expected_end, check: None })
     }
 }
 
@@ -302,7 +305,7 @@ mod tests {
     fn a_batch_of_an_idempotent_producer_may_be_sent_again() {
         let append = |sequence| {
             let batch = batch(b"x", sequence);
-            AppendBatch { batch, acks: Acks::Quorum, expected_end: None }
+            AppendBatch { batch, acks: Acks::Quorum, expected_end: None, check: None }
         };
         assert_eq!(append(None).retry_safety(), RetrySafety::NonIdempotent);
         let fifth = append(Some(5));

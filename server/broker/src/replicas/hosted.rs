@@ -9,6 +9,7 @@ use server_core::metadata::identity::{self, Arrival};
 use server_core::metadata::reconcile::{LocalReplicaState, LocalReplicas};
 use server_core::metadata::{Image, METADATA_GROUP};
 use server_core::partition::{PartitionMachine, PartitionState, PartitionTransactions};
+use server_core::tasks::blocking;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -114,12 +115,25 @@ impl Replicas {
     /// Removes a replica and its files.
     pub(crate) async fn remove(&self, group: GroupId) -> io::Result<()> {
         self.router.node().remove(group).await?;
+        self.remove_key_index(group).await?;
         self.all_replicated().remove(&group);
         if self.hosted.arrivals.lock().remove(&group).is_some() {
             identity::delete_arrival(self.store.state(), group)?;
         }
         self.set_state(group, None);
         Ok(())
+    }
+
+    /// Removes the index of keys of a replica, if it has one.
+    pub(crate) async fn remove_key_index(&self, group: GroupId) -> io::Result<()> {
+        if !self.key_indexes.has(group) {
+            return Ok(());
+        }
+        if let Some(partition) = self.local_replica(group) {
+            return self.keys_of(partition).discard().await;
+        }
+        let indexes = Arc::clone(&self.key_indexes);
+        blocking(move || indexes.remove_files(group)).await.map_err(io::Error::other)?
     }
 
     /// Schedules stopped replicas to be reopened.

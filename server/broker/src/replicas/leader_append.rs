@@ -104,7 +104,7 @@ impl Replicas {
         enlistment: Option<Box<Enlistment<'_>>>,
         deadline: Instant,
     ) -> Result<StartedAppend, NotServed> {
-        let AppendBatch { batch, acks, expected_end } = call;
+        let AppendBatch { batch, acks, expected_end, check } = call;
         let (partition, topic) = self.partition(target)?;
         let settings = &topic.settings;
         if writer != Writer::Registry {
@@ -159,7 +159,7 @@ impl Replicas {
             TimestampType::LogAppendTime => Some(batch.max_timestamp()),
             TimestampType::CreateTime => None,
         };
-        let append = BatchAppend { batch, acks, expected_end, batch_bytes_max, deadline };
+        let append = BatchAppend { batch, acks, expected_end, check, batch_bytes_max, deadline };
         let started = match sequenced {
             None => partition.start_append(append, submitter).await.into(),
             Some(batch) => {

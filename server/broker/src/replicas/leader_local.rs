@@ -121,7 +121,7 @@ impl Replicas {
         let bytes_max = self.memory.budgets.decompressed_request;
         let batch = validate_batch(&target.name, records, enlistment.is_some(), bytes_max).await?;
         super::check_acks(&batch, acks)?;
-        let append = AppendBatch { batch, acks, expected_end: None };
+        let append = AppendBatch { batch, acks, expected_end: None, check: None };
         if append.is_one_shot() {
             let message = format!(
                 "{}: the batch's producer id is reserved for idempotency keys",

@@ -125,7 +125,7 @@ fn layout_request(
 }
 
 fn quorum_append(batch: RecordBatch) -> AppendBatch {
-    AppendBatch { batch, acks: Acks::Quorum, expected_end: None }
+    AppendBatch { batch, acks: Acks::Quorum, expected_end: None, check: None }
 }
 
 impl Replicas {

@@ -5,6 +5,8 @@
 //!   Replicas ── produce, fetch, tail, trim ── for any partition, routed to its leader
 //!     ├── append ── partitions and batches the records of a request
 //!     │     └── idempotence, keys ── deduplication of retries
+//!     ├── conditional ── appends that depend on the versions of keys
+//!     ├── key_queries ── the records of a key, from the leaders' indexes
 //!     ├── copy ── appends batches of another log at their original offsets
 //!     ├── counts ── the number of records in a range of offsets
 //!     ├── copied_transactions ── copies transactions with their markers, and ends unfinished ones
@@ -32,6 +34,7 @@
 mod admission;
 mod append;
 mod calls;
+mod conditional;
 mod copied_batches;
 mod copied_transactions;
 mod copy;
@@ -47,6 +50,7 @@ mod held_back;
 mod history;
 mod hosted;
 mod idempotence;
+mod key_queries;
 mod keys;
 mod leader_append;
 mod leader_local;
@@ -72,6 +76,7 @@ pub(super) use calls::{
     AppendBatch, FetchBatches, GetStableEnds, GetTail, ReadBatches, ReadReplica, ReportDiskUsage,
     ReportScarceInodes, TrimLog,
 };
+pub(super) use conditional::{Appending, Conditional};
 pub use copied_transactions::EndCopied;
 pub(super) use copied_transactions::{CopyTransactions, ReadUndecided, ReadWithMarkers};
 pub(super) use copy::CopyBatches;
@@ -85,6 +90,7 @@ pub(super) use follower_leases::ConfirmFollower;
 pub(super) use held_back::GetHeldBack;
 pub(super) use history::{GetHistory, GetTransactionHistory};
 pub use idempotence::Idempotence;
+pub(super) use key_queries::{KEY_WAIT_MAX, QueryKey, undecided_key};
 pub use keys::KeyedRequest;
 pub(super) use keys::{AppendKeyed, ClaimKey, FindKey};
 pub use leader_append::{LocalAppendResult, StartedAppend};
@@ -113,6 +119,7 @@ use server_core::error::{Error, ErrorKind};
 use server_core::memory::NodeMemory;
 use server_core::metadata::Topic;
 use server_core::partition::{Freshness, LogEnds, PartitionRead, PartitionState, StableEnds};
+use server_core::record_keys::{KeyCondition, KeyIndexes};
 use server_core::tasks::{Tasks, boxed};
 use server_core::tier::RemoteTier;
 use std::collections::{BTreeMap, HashMap};
@@ -152,6 +159,7 @@ pub struct Replicas {
     follower_leases: FollowerLeases,
     schema_log: SchemaLog,
     remote_tier: Arc<RemoteTier>,
+    pub(crate) key_indexes: Arc<KeyIndexes>,
 }
 
 impl Replicas {
@@ -166,6 +174,7 @@ impl Replicas {
     ) -> io::Result<Self> {
         Ok(Self {
             remote_tier: Arc::new(RemoteTier::new(tasks, memory.budgets.tier_caches)),
+            key_indexes: Arc::new(KeyIndexes::open(store.dir(), Arc::clone(&memory.record_keys))?),
             hosted: HostedReplicas::on_disk(&store)?,
             router,
             store,
@@ -200,8 +209,8 @@ impl Replicas {
         let image = self.router.image();
         let (metadata, placement) = image.partition(&topic, partition)?;
         let target = Target::from_placement(format!("{topic}-{partition}"), placement);
-        let append = AppendBatch { batch, acks, expected_end };
-        self.append_batch(metadata, &target, append, None, deadline).await
+        let append = AppendBatch { batch, acks, expected_end, check: None };
+        self.append_batch(metadata, &target, (append, Vec::new()), None, deadline).await
     }
 
     /// Appends one batch to an already resolved partition through its leader.
@@ -209,7 +218,7 @@ impl Replicas {
         &self,
         topic: &Topic,
         target: &Target,
-        append: AppendBatch,
+        (append, conditions): (AppendBatch, Vec<KeyCondition>),
         keyed: Option<&KeyedRequest>,
         deadline: Instant,
     ) -> Result<Produced, Error> {
@@ -221,7 +230,12 @@ impl Replicas {
         let _permit = self.admission.produce(bytes)?;
         if append.is_one_shot() {
             let bare_id = keyed.map_or(append.batch.producer_id(), KeyedRequest::bare_id);
-            return Box::pin(self.append_keyed(target, append, bare_id, deadline)).await;
+            let call = AppendKeyed { append, bare_id };
+            return Box::pin(self.append_keyed(target, call, conditions, deadline)).await;
+        }
+        if !conditions.is_empty() {
+            let call = Conditional { call: append, conditions };
+            return Box::pin(self.router.route(self, target, call, deadline)).await;
         }
         self.router.route(self, target, append, deadline).await
     }

@@ -454,7 +454,11 @@ mod tests {
     #[test]
     fn details_follow_an_error_whose_bytes_are_those_of_release_0_6() {
         let plain = Error::new(ErrorKind::PartitionBroken, "lost");
-        let details = ErrorDetails { cause: Some(ErrorCause::TieredStorage), lost: Some(30..40) };
+        let details = ErrorDetails {
+            cause: Some(ErrorCause::TieredStorage),
+            lost: Some(30..40),
+            version: None,
+        };
         let detailed = NotServed::Failed(Error { details, ..plain.clone() });
         let stages = Stages::since(Instant::now());
         let encode = |error: &NotServed| joined(&with_stages(&stages, encode_not_served(error)));

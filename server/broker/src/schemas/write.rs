@@ -176,7 +176,7 @@ impl Schemas {
             expected_end = None;
         }
         let batch = batch.finish(Compression::None);
-        let append = AppendBatch { batch, acks: Acks::Quorum, expected_end };
+        let append = AppendBatch { batch, acks: Acks::Quorum, expected_end, check: None };
         self.replicas.append_schemas(target, append, deadline).await
     }
 }

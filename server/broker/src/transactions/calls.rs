@@ -1,7 +1,7 @@
 //! Inter-broker calls for transactions.
 
 use crate::groups::TransactionOffsets;
-use crate::replicas::Produced;
+use crate::replicas::{Appending, Produced};
 use crate::routing::{Call, Lateness, Message, RetrySafety, plain_messages};
 use bytes::Bytes;
 use protocol::api::{TransactionPartition, TransactionState, TransactionSummary};
@@ -10,8 +10,10 @@ use raft::GroupId;
 use serde::{Deserialize, Serialize};
 use server_core::coordinator::transactions::{AbortCause, BeginRequest, CommitRequest, Reply};
 use server_core::error::{Error, ErrorKind};
+use server_core::partition::KeyCheck;
 use server_core::transaction::{ProducerEpoch, Protocol, TransactionKey, TransactionalId};
 use std::io;
+use std::sync::Arc;
 
 /// Defines calls by kind, request type, reply type, retry safety and lateness.
 macro_rules! calls {
@@ -146,6 +148,16 @@ pub(crate) struct AbortTransaction {
 pub(crate) struct AppendInTransaction {
     pub(super) id: TransactionalId,
     pub(crate) batch: RecordBatch,
+    /// The conditions on keys, which only the leader sets.
+    pub(super) check: Option<Arc<KeyCheck>>,
+}
+
+impl Appending for AppendInTransaction {
+    const CONDITIONAL_KIND: u8 = 128;
+
+    fn parts(&mut self) -> (&RecordBatch, &mut Option<Arc<KeyCheck>>) {
+        (&self.batch, &mut self.check)
+    }
 }
 
 impl Message for AppendInTransaction {
@@ -160,6 +172,7 @@ impl Message for AppendInTransaction {
         Ok(Self {
             id,
             batch: batch.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?,
+            check: None,
         })
     }
 }

@@ -12,7 +12,7 @@ use super::calls::{AbortTransaction, AppendInTransaction, CommitInTransaction};
 use super::producer::REQUEST_TIMEOUT;
 use super::{Transactions, unexpected};
 use crate::groups::{CommitOffsets, TransactionOffsets};
-use crate::replicas::{Append, PartitionBatches};
+use crate::replicas::{Append, Conditional, PartitionBatches};
 use crate::routing::{Call, NotServed, Serve, Target};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -170,11 +170,15 @@ impl Transactions {
         offsets: Option<(Target, TransactionOffsets)>,
         deadline: Instant,
     ) -> Result<Vec<AppendedBatch>, Error> {
+        // A condition waits for other transactions that have written its key. All requests list
+        // their partitions in the same order, so writing them one by one rules out a deadlock.
+        let has_conditions = partitions.iter().any(|it| !it.conditions.is_empty());
+        let in_flight = if has_conditions { 1 } else { PARTITIONS_IN_FLIGHT_MAX };
         let appends: Vec<_> = partitions
             .into_iter()
             .map(|it| self.append_batches(lease, it, deadline).boxed())
             .collect();
-        let appended = stream::iter(appends).buffered(PARTITIONS_IN_FLIGHT_MAX).try_concat();
+        let appended = stream::iter(appends).buffered(in_flight).try_concat();
         let committed = async {
             let Some((target, offsets)) = offsets else { return Ok(()) };
             let call =
@@ -191,7 +195,7 @@ impl Transactions {
         partition: PartitionBatches,
         deadline: Instant,
     ) -> Result<Vec<AppendedBatch>, Error> {
-        let PartitionBatches { topic, partition, target, batches } = partition;
+        let PartitionBatches { topic, partition, target, batches, conditions } = partition;
         let mut appended = Vec::new();
         let mut sequence = 0;
         for batch in batches {
@@ -200,9 +204,13 @@ impl Transactions {
                 .with_producer(lease.producer.id, lease.producer.epoch, sequence)
                 .into_transactional();
             sequence += records.cast_signed();
-            let produced = self
-                .call(&target, AppendInTransaction { id: lease.id.clone(), batch }, deadline)
-                .await?;
+            let call = AppendInTransaction { id: lease.id.clone(), batch, check: None };
+            let produced = if conditions.is_empty() {
+                self.call(&target, call, deadline).await?
+            } else {
+                let call = Conditional { call, conditions: conditions.clone() };
+                Box::pin(self.call(&target, call, deadline)).await?
+            };
             appended.push(AppendedBatch {
                 topic: topic.to_string(),
                 partition,

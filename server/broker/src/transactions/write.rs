@@ -5,7 +5,9 @@ use super::calls::{AppendInTransaction, CommitInTransaction, Enlist};
 use super::producer::{REQUEST_TIMEOUT, check_not_reserved};
 use super::{Transactions, unexpected};
 use crate::groups::{ClassicError, ClassicSession, NewOffset, TransactionOffsets};
-use crate::replicas::{LocalAppendResult, LocalPartition, LocalProduce, Produced, StartedAppend};
+use crate::replicas::{
+    Conditional, LocalAppendResult, LocalPartition, LocalProduce, Produced, StartedAppend,
+};
 use crate::routing::{NotServed, Serve, Target};
 use futures::FutureExt;
 use protocol::batch::Sequenced;
@@ -13,7 +15,7 @@ use raft::{Acks, GroupId};
 use server_core::coordinator::GroupName;
 use server_core::coordinator::transactions::Reply;
 use server_core::error::{Error, ErrorKind};
-use server_core::partition::Enlistment;
+use server_core::partition::{Enlistment, KeyCheck};
 use server_core::tasks::boxed;
 use server_core::transaction::{ProducerEpoch, Protocol, Ticket, TransactionalId};
 use std::collections::BTreeMap;
@@ -29,6 +31,8 @@ pub struct TransactionalWrite {
     /// The ticket of each partition that this node led when the request arrived.
     tickets: BTreeMap<GroupId, Arc<Ticket>>,
     serial: OnceCell<Result<u64, Error>>,
+    /// The conditions of its only batch.
+    check: Option<Arc<KeyCheck>>,
 }
 
 impl Transactions {
@@ -85,7 +89,7 @@ impl Transactions {
         let ticket =
             |target: &Target| Some((target.group, self.replicas.ticket(target, producer.id)?));
         let tickets = partitions.filter_map(ticket).collect();
-        TransactionalWrite { id, producer, protocol, tickets, serial: OnceCell::new() }
+        TransactionalWrite { id, producer, protocol, tickets, serial: OnceCell::new(), check: None }
     }
 
     async fn append(
@@ -106,7 +110,7 @@ impl Transactions {
         produce: LocalProduce,
         is_in_order: bool,
     ) -> Result<StartedAppend, NotServed> {
-        let TransactionalWrite { id, producer, protocol, tickets, serial } = write;
+        let TransactionalWrite { id, producer, protocol, tickets, serial, check } = write;
         let writer = Sequenced::of(&produce.records)
             .map(|it| ProducerEpoch { id: it.producer_id, epoch: it.epoch });
         if writer != Some(*producer) {
@@ -126,8 +130,14 @@ impl Transactions {
             self.enlist(id, *producer, *protocol, tickets.keys().copied().collect(), deadline)
         };
         let serial = async move { serial.get_or_init(enlist).await.clone() }.boxed();
-        let enlistment =
-            Enlistment { id, protocol: *protocol, ticket, serial, now_ms: self.cluster.now_ms() };
+        let enlistment = Enlistment {
+            id,
+            protocol: *protocol,
+            ticket,
+            serial,
+            now_ms: self.cluster.now_ms(),
+            check: check.clone(),
+        };
         self.replicas.start_produce(target, produce, is_in_order, Some(Box::new(enlistment))).await
     }
 
@@ -176,10 +186,11 @@ impl Serve<AppendInTransaction> for Transactions {
         call: AppendInTransaction,
         deadline: Instant,
     ) -> Result<Produced, NotServed> {
-        let AppendInTransaction { id, batch } = call;
+        let AppendInTransaction { id, batch, check } = call;
         let producer = ProducerEpoch { id: batch.producer_id(), epoch: batch.producer_epoch() };
         // The request has added all its participants at the start.
         let write = self.prepare(id, producer, Protocol::V1, std::iter::once(target));
+        let write = TransactionalWrite { check, ..write };
         let produce = LocalProduce {
             records: batch.into_bytes(),
             acks: Acks::Quorum,
@@ -187,6 +198,17 @@ impl Serve<AppendInTransaction> for Transactions {
             observer: None,
         };
         Ok(self.append(&write, target, produce).await?.produced)
+    }
+}
+
+impl Serve<Conditional<AppendInTransaction>> for Transactions {
+    async fn serve(
+        &self,
+        target: &Target,
+        call: Conditional<AppendInTransaction>,
+        deadline: Instant,
+    ) -> Result<Produced, NotServed> {
+        Box::pin(self.replicas.append_if(self, target, call, deadline)).await
     }
 }
 

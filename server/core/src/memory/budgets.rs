@@ -129,6 +129,7 @@ pub struct MemoryBudgets {
     pub fetch_sessions: usize,
     pub compaction: usize,
     pub key_indexes: usize,
+    pub record_keys: usize,
     pub queue_caches: usize,
     pub tier_caches: usize,
     pub tier_uploads: usize,
@@ -189,8 +190,9 @@ impl MemoryBudgets {
             store,
             transport: transport_limits(part),
             fetch_sessions: share(1, 128 * MIB),
-            compaction: share(4, 800 * MIB),
+            compaction: share(3, 800 * MIB),
             key_indexes: part,
+            record_keys: share(1, 256 * MIB),
             queue_caches: share(2, 208 * MIB),
             tier_caches: share(4, 304 * MIB),
             tier_uploads: share(4, 128 * MIB),
@@ -226,7 +228,7 @@ impl MemoryBudgets {
         let clients = self.incoming + self.outgoing + self.decompression + self.fetch_sessions;
         // The state has a database, and so do the logs of the `sled` engine.
         let store = self.tail_cache + 2 * self.store.database_cache + self.store.sealed_indexes;
-        let features = self.compaction + self.key_indexes + self.queue_caches;
+        let features = self.compaction + self.key_indexes + self.record_keys + self.queue_caches;
         let tier = if has_tier { self.tier_caches + self.tier_uploads } else { 0 };
         clients + peers.data + peers.call + peers.catch_up + store + features + tier
     }
@@ -361,6 +363,7 @@ mod tests {
                     2 * it.store.database_cache + it.store.sealed_indexes,
                     it.fetch_sessions,
                     it.key_indexes,
+                    it.record_keys,
                     it.compaction,
                     it.queue_caches,
                     usize::from(has_tier) * (it.tier_caches + it.tier_uploads),

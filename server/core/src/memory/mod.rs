@@ -15,6 +15,7 @@ pub use reads::{ReadMemory, attach, memory_of};
 
 use crate::client_limits::MemoryPool;
 use crate::key_archive::IndexMemory;
+use crate::record_keys::IndexBudget;
 use std::sync::Arc;
 use storage::MemoryPart;
 
@@ -28,6 +29,7 @@ pub struct NodeMemory {
     pub outgoing: MemoryPool,
     pub reads: Arc<ReadMemory>,
     pub key_indexes: IndexMemory,
+    pub record_keys: Arc<IndexBudget>,
 }
 
 impl NodeMemory {
@@ -37,10 +39,16 @@ impl NodeMemory {
         let outgoing = MemoryPool::new(budgets.outgoing, "all responses (see memory-limit-bytes)");
         let reads = Arc::new(ReadMemory::new(&outgoing, budgets.reads));
         let key_indexes = IndexMemory::new(budgets.key_indexes);
-        Self { budgets, incoming, outgoing, reads, key_indexes }
+        let record_keys = Arc::new(IndexBudget::new(budgets.record_keys));
+        Self { budgets, incoming, outgoing, reads, key_indexes, record_keys }
     }
 
-    pub fn parts(&self) -> [MemoryPart; 3] {
-        [self.reads.usage(), decompression::usage(), self.key_indexes.usage()]
+    pub fn parts(&self) -> [MemoryPart; 4] {
+        [
+            self.reads.usage(),
+            decompression::usage(),
+            self.key_indexes.usage(),
+            self.record_keys.usage(),
+        ]
     }
 }

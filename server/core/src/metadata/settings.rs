@@ -23,8 +23,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use table::{
     ACKS_ONE_POLICY, CLEANUP_POLICY, COMPRESSION_TYPE, DELETE_RETENTION_MS, FLUSH_MESSAGES,
-    FLUSH_MS, FLUSH_POLICY, IDEMPOTENCY_WINDOW_MS, KEY_SCHEMA_VALIDATION, LEADER_RACK, LIMIT_MAX,
-    MAX_COMPACTION_LAG_MS, MAX_MESSAGE_BYTES, MESSAGE_TIMESTAMP_AFTER_MAX_MS,
+    FLUSH_MS, FLUSH_POLICY, IDEMPOTENCY_WINDOW_MS, KEY_INDEX, KEY_SCHEMA_VALIDATION, LEADER_RACK,
+    LIMIT_MAX, MAX_COMPACTION_LAG_MS, MAX_MESSAGE_BYTES, MESSAGE_TIMESTAMP_AFTER_MAX_MS,
     MESSAGE_TIMESTAMP_BEFORE_MAX_MS, MESSAGE_TIMESTAMP_TYPE, MIN_CLEANABLE_DIRTY_RATIO,
     MIN_COMPACTION_LAG_MS, MIN_INSYNC_REPLICAS, REMOTE_STORAGE_ENABLE, RETENTION_BYTES,
     RETENTION_MS, SEGMENT_BYTES, SEGMENT_MS, VALUE_SCHEMA_VALIDATION,
@@ -296,6 +296,11 @@ impl Settings {
     /// Returns the codec for stored batches, or `None` to keep the producer's codec.
     pub fn compression(&self) -> Option<Compression> {
         self.values.compression
+    }
+
+    /// Returns whether the replicas keep an index of keys even if no request needs it.
+    pub fn always_indexes_keys(&self) -> bool {
+        self.overrides.get(KEY_INDEX).is_some_and(|value| value == "always")
     }
 
     /// Returns the rack that should hold the leaders of the topic's partitions.

@@ -18,6 +18,7 @@
 //! A leader that was deposed without knowing it may lack entries that the new leader has.
 
 use super::Partition;
+use super::key_check::KeyCheck;
 use super::machine::Entry;
 use crate::producers::{
     Claim, ClaimResult, GapWait, KeyClaim, ProducerChange, ProducerStateManager, SequenceRejection,
@@ -25,8 +26,8 @@ use crate::producers::{
 use crate::stages::{self, Stage, TimedProposal, enqueue};
 use protocol::batch::{RecordBatch, Sequenced};
 use raft::{
-    Acks, NotAppended, Offset, Ordered, Outcome, Payload, Proposal, ProposalObserver, ReadRefused,
-    Term,
+    Acks, Condition, NotAppended, Offset, Ordered, Outcome, Payload, Proposal, ProposalObserver,
+    ReadRefused, Term,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,6 +46,8 @@ pub struct BatchAppend {
     pub acks: Acks,
     /// If set, the batch is appended only if its first record would get this offset.
     pub expected_end: Option<Offset>,
+    /// If set, the batch is appended only if these conditions on keys hold.
+    pub check: Option<Arc<KeyCheck>>,
     /// The topic's `max.message.bytes`, which also limits a batch that is merged from smaller ones.
     pub batch_bytes_max: usize,
     /// The time after which a pending append is reported with an unknown outcome.
@@ -161,11 +164,11 @@ impl Partition {
             Some(observer) => Some(Ordered { term: self.group.leading(deadline).await?, observer }),
             None => None,
         };
-        let mut proposal = proposal(append);
+        let (mut proposal, condition) = proposal(append);
         if submitter.is_in_order {
             proposal.merged_bytes_max = 0;
         }
-        enqueue(&self.group, proposal, ordered, deadline).await
+        enqueue(&self.group, proposal, condition, ordered, deadline).await
     }
 
     /// Starts to append a batch of an idempotent producer at most once, and returns once the batch
@@ -203,7 +206,8 @@ impl Partition {
             Some(connection) => Arc::new(ClaimObserver { claim, connection }),
             None => claim,
         };
-        enqueue(&self.group, proposal(append), Some(Ordered { term, observer }), deadline)
+        let (proposal, condition) = proposal(append);
+        enqueue(&self.group, proposal, condition, Some(Ordered { term, observer }), deadline)
             .await
             .into()
     }
@@ -363,14 +367,11 @@ impl ProposalObserver for ClaimObserver {
     }
 }
 
-fn proposal(append: BatchAppend) -> Proposal {
-    let BatchAppend { batch, acks, expected_end, batch_bytes_max, .. } = append;
-    Proposal {
-        payload: Payload::Batch(batch),
-        acks,
-        expected_end,
-        merged_bytes_max: batch_bytes_max,
-    }
+fn proposal(append: BatchAppend) -> (Proposal, Option<Arc<dyn Condition>>) {
+    let BatchAppend { batch, acks, expected_end, check, batch_bytes_max, .. } = append;
+    let payload = Payload::Batch(batch);
+    let proposal = Proposal { payload, acks, expected_end, merged_bytes_max: batch_bytes_max };
+    (proposal, check.map(|check| -> Arc<dyn Condition> { check }))
 }
 
 /// Returns the result for an append whose deadline passed while it was waiting.

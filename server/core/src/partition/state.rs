@@ -7,6 +7,7 @@ use crate::compaction::{Compactions, Goal, Progress};
 use crate::memory::ReadMemory;
 use crate::producers::ProducerStateManager;
 use crate::queue::PartitionQueues;
+use crate::record_keys::KeyState;
 use crate::tier::ReplicaTier;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::api::TransactionHistory;
@@ -29,6 +30,7 @@ pub struct PartitionState {
     pub losses: Mutex<AcceptedLosses>,
     /// The numbers of records that committed reads return. They are a local cache.
     pub counts: RecordCounts,
+    pub keys: KeyState,
     /// Held exclusively while a compaction goal is proposed, and shared by comparisons, which need
     /// all replicas at one goal.
     pub goal_lock: RwLock<()>,

@@ -3,7 +3,7 @@
 
 use super::machine::Entry;
 use super::transactions::{OPEN_TRANSACTIONS_MAX, OpenTransaction};
-use super::{BatchAppend, Partition, Receipt, Started, Submitter};
+use super::{BatchAppend, KeyCheck, Partition, Receipt, Started, Submitter};
 use crate::error::{Error, ErrorKind};
 use crate::producers::{ProducerStateManager, SequenceRejection};
 use crate::stages::propose;
@@ -28,6 +28,8 @@ pub struct Enlistment<'a> {
     pub serial: BoxFuture<'a, Result<u64, Error>>,
     /// The cluster's time in milliseconds since the Unix epoch.
     pub now_ms: i64,
+    /// The conditions of the batch.
+    pub check: Option<Arc<KeyCheck>>,
 }
 
 impl Partition {
@@ -46,7 +48,8 @@ impl Partition {
         submitter: Submitter,
         enlistment: Enlistment<'_>,
     ) -> Result<Started, Error> {
-        let Enlistment { id, protocol, ticket, serial, now_ms } = enlistment;
+        let Enlistment { id, protocol, ticket, serial, now_ms, check } = enlistment;
+        let append = BatchAppend { check, ..append };
         let is_own = |open: &Admitted| open.id == *id && open.epoch == batch.epoch;
         let admitted = || self.state.transactions.admitted(ticket, batch.producer_id);
         // The turn is not held here: the coordinator may be waiting for the previous marker, which

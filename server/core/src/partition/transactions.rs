@@ -138,6 +138,14 @@ impl PartitionTransactions {
         self.applied.lock().open.values().cloned().collect()
     }
 
+    /// Returns the first offset of each producer's open or partly copied transaction.
+    pub(super) fn undecided(&self) -> BTreeMap<i64, u64> {
+        let applied = self.applied.lock();
+        let open = applied.open.iter().filter_map(|(id, it)| Some((*id, it.first_offset?)));
+        let copied = applied.copied.spans.open().iter().map(|(id, it)| (*id, it.first_offset));
+        open.chain(copied).collect()
+    }
+
     /// Returns the index of aborts as of now, or `None` if no transaction was ever aborted.
     pub fn aborts(&self) -> Option<AbortIndex> {
         // Fast path: every committed read calls this, and most logs have no aborts.

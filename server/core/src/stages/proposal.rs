@@ -1,7 +1,8 @@
 //! Proposals that record the stages in which they wait.
 
 use super::{CURRENT, Stage, record_current};
-use raft::{Group, NodeId, NotAppended, Ordered, Outcome, Proposal, Queued, Timeline};
+use raft::{Condition, Group, NodeId, NotAppended, Ordered, Outcome, Proposal, Queued, Timeline};
+use std::sync::Arc;
 use std::time::Instant;
 
 /// A proposal in progress. It records its parts on drop, so they are recorded even if the caller is
@@ -73,10 +74,11 @@ fn missing_follower(group: &Group) -> Option<NodeId> {
     missing.map(|follower| follower.member.node)
 }
 
-/// Adds a proposal to the inbox of its group; see [`Group::enqueue`].
+/// Adds a proposal to the inbox of its group; see [`Group::enqueue_if`].
 pub(crate) async fn enqueue(
     group: &Group,
     proposal: Proposal,
+    condition: Option<Arc<dyn Condition>>,
     ordered: Option<Ordered>,
     deadline: tokio::time::Instant,
 ) -> Result<TimedProposal, NotAppended> {
@@ -85,7 +87,7 @@ pub(crate) async fn enqueue(
     let proposed_at = Instant::now();
     let mut timed =
         TimedProposal { group: group.clone(), proposed_at, queued: None, is_recorded: true };
-    timed.queued = Some(group.enqueue(proposal, ordered, followers, deadline).await?);
+    timed.queued = Some(group.enqueue_if(proposal, condition, ordered, followers, deadline).await?);
     Ok(timed)
 }
 
@@ -96,7 +98,7 @@ pub async fn propose(
     ordered: Option<Ordered>,
     deadline: tokio::time::Instant,
 ) -> Outcome {
-    match enqueue(group, proposal, ordered, deadline).await {
+    match enqueue(group, proposal, None, ordered, deadline).await {
         Ok(timed) => timed.queued().wait(deadline).await,
         Err(reason) => Outcome::NotAppended(reason),
     }

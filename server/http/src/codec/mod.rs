@@ -2,6 +2,7 @@
 
 pub(super) mod decompress;
 pub(super) mod idempotence;
+pub(super) mod key;
 pub(super) mod media;
 pub(super) mod offset;
 pub(super) mod record;

@@ -25,6 +25,17 @@ pub(super) struct TopicPath(
 /// The topic and partition in the request path.
 pub(super) struct PartitionPath(pub(super) TopicName, pub(super) PartitionId);
 
+/// The topic and the key in the request path.
+#[derive(IntoParams)]
+#[into_params(names("topic", "key"), parameter_in = Path)]
+pub(super) struct KeyPath(
+    /// The topic
+    #[param(value_type = String, pattern = "^[a-zA-Z0-9._-]{1,249}$")]
+    pub(super) TopicName,
+    /// The key, as percent-encoded text or as `key_encoding` says
+    pub(super) String,
+);
+
 /// The consumer group in the request path.
 pub(super) struct GroupPath(pub(super) GroupName);
 
@@ -101,6 +112,14 @@ impl<S: Send + Sync> FromRequestParts<S> for PartitionPath {
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
         let params = NamedPathParams::from_request_parts(parts, state).await?;
         Ok(Self(params.topic()?, params.partition()?))
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for KeyPath {
+    type Rejection = Error;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
+        let params = NamedPathParams::from_request_parts(parts, state).await?;
+        Ok(Self(params.topic()?, params.get("key")?.to_owned()))
     }
 }
 

@@ -9,10 +9,20 @@ use axum::http::{HeaderMap, HeaderName, Method};
 use server_core::error::{Error, ErrorKind};
 
 const APPEND: &str = "/v1/topics/{topic}/partitions/{partition}/records";
+const KEY: &str = "/v1/topics/{topic}/keys/{key}";
+const KEY_RECORDS: &str = "/v1/topics/{topic}/keys/{key}/records";
 
 /// The preconditions that handlers evaluate: the method, the route and the header.
-const EVALUATED: [(Method, &str, HeaderName); 2] =
-    [(Method::POST, APPEND, IF_MATCH), (Method::POST, "/v1/topics/{topic}/records", IF_MATCH)];
+const EVALUATED: [(Method, &str, HeaderName); 8] = [
+    (Method::POST, APPEND, IF_MATCH),
+    (Method::POST, "/v1/topics/{topic}/records", IF_MATCH),
+    (Method::PUT, KEY, IF_MATCH),
+    (Method::PUT, KEY, IF_NONE_MATCH),
+    (Method::DELETE, KEY, IF_MATCH),
+    (Method::DELETE, KEY, IF_NONE_MATCH),
+    (Method::POST, KEY_RECORDS, IF_MATCH),
+    (Method::POST, KEY_RECORDS, IF_NONE_MATCH),
+];
 
 /// Fails if the request would write in spite of a precondition.
 pub(super) fn check(request: &Request) -> Result<(), Error> {
@@ -21,7 +31,7 @@ pub(super) fn check(request: &Request) -> Result<(), Error> {
     let Some(name) = unsupported(method, route.as_str(), request.headers()) else { return Ok(()) };
     let message = format!(
         "{method} {} cannot evaluate the header {name}, so nothing was changed; only an \
-         append to one partition, such as POST {APPEND}, evaluates one If-Match",
+         append to one partition, such as POST {APPEND}, evaluates one If-Match, and a write to {KEY} one If-Match or If-None-Match",
         request.uri().path()
     );
     Err(Error::new(ErrorKind::InvalidRequest, message))

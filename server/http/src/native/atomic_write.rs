@@ -19,16 +19,19 @@ use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::{IntoResponse, Response};
-use protocol::TopicName;
+use bytes::Bytes;
 use protocol::api::TransactionReceipt;
 use protocol::batch::Compression;
+use protocol::{PartitionId, TopicName};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
-use server_broker::{Append, AtomicWrite, CommitOffsets, Idempotence, RequestKey};
+use server_broker::{Append, AtomicWrite, CommitOffsets, Idempotence, KeyAddress, RequestKey};
 use server_core::client_limits::block_if_large;
 use server_core::coordinator::{Committer, GroupName, MemberId};
 use server_core::error::{Error, ErrorKind};
+use server_core::fan_out::join_all;
+use server_core::record_keys::{CONDITIONS_MAX, Expected, quote_key};
 use server_core::security::Operation;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -93,12 +96,24 @@ struct TopicAppends<'a, 'c, 'p> {
     compression: Compression,
     appends: BTreeMap<String, Append<'a>>,
     records: usize,
+    conditions: &'c mut Conditions,
+}
+
+/// The conditions of a request, by topic and key. The first parse collects them. Their partitions
+/// are then looked up, and a second parse sends the records of their keys there.
+#[derive(Default)]
+struct Conditions {
+    by_key: BTreeMap<(TopicName, Bytes), (Expected, Option<PartitionId>)>,
+    are_placed: bool,
 }
 
 /// Appends records to several topics and commits the offsets of a group, atomically.
 ///
 /// After a 200 response everything is committed. After an error whose `outcome` is `unknown`,
 /// either everything or nothing is committed. After any other error, nothing is.
+///
+/// A record may have a condition on its key, in `if_match` or `if_none_match`. Nothing is committed
+/// unless all conditions hold for the state before the transaction.
 ///
 /// With an `Idempotency-Key`, a retry with the same body commits nothing more, and returns the
 /// original batches with `duplicate: true`. The same key with a different body is rejected
@@ -130,11 +145,22 @@ pub(super) async fn write(
     let user = principal.identity.user.as_str();
     let key = key.map(|key| block_if_large(bytes, || request_key(user, &key, &received.bytes)));
     let mut caller = Caller { principal: &principal, has_permission: false };
-    let parsed = Encoder::new(&state, &principal, received.reservation().budget(), deadline)
-        .run(bytes, |encoder| {
-            parse(&state, &mut caller, encoder, compression, key, &received.bytes)
-        })
-        .await;
+    let mut conditions = Conditions::default();
+    let parsed = loop {
+        let parsed = Encoder::new(&state, &principal, received.reservation().budget(), deadline)
+            .run(bytes, |encoder| {
+                let request = (compression, key, &mut conditions);
+                parse(&state, &mut caller, encoder, request, &received.bytes)
+            })
+            .await;
+        if parsed.is_err() || conditions.by_key.is_empty() || conditions.are_placed {
+            break parsed;
+        }
+        drop(parsed);
+        if let Err(error) = Box::pin(conditions.place(&state)).await {
+            break Err(error);
+        }
+    };
     drop(received);
     let transactions = state.broker.transactions();
     let result = match parsed {
@@ -162,7 +188,8 @@ pub(super) async fn write(
 /// attempt.
 const fn may_have_been_valid(kind: ErrorKind) -> bool {
     use ErrorKind::{
-        BodyTooLarge, InvalidRecord, NotConvertible, RecordTooLarge, UnknownPartition, UnknownTopic,
+        BodyTooLarge, InvalidRecord, NotConvertible, RecordTooLarge, SplitKey, UnknownPartition,
+        UnknownTopic,
     };
     matches!(
         kind,
@@ -170,6 +197,7 @@ const fn may_have_been_valid(kind: ErrorKind) -> bool {
             | InvalidRecord
             | NotConvertible
             | RecordTooLarge
+            | SplitKey
             | UnknownPartition
             | UnknownTopic
     )
@@ -180,8 +208,7 @@ fn parse<'a>(
     state: &'a HttpState,
     caller: &mut Caller<'_>,
     encoder: &mut Encoder<'_>,
-    compression: Compression,
-    key: Option<RequestKey>,
+    (compression, key, conditions): (Compression, Option<RequestKey>, &mut Conditions),
     body: &[u8],
 ) -> Result<(AtomicWrite<'a>, usize), Error> {
     let text = check_utf8(body)?;
@@ -189,8 +216,14 @@ fn parse<'a>(
         Error::new(ErrorKind::MalformedJson, format!("invalid request body: {error}"))
     })?;
     let offsets = document.commit(state, caller)?;
-    let mut topics =
-        TopicAppends { state, caller, compression, appends: BTreeMap::new(), records: 0 };
+    let mut topics = TopicAppends {
+        state,
+        caller,
+        compression,
+        appends: BTreeMap::new(),
+        records: 0,
+        conditions,
+    };
     if document.records.is_some() {
         let push = |record: IncomingRecord<'_>| topics.push(encoder, &record);
         RecordParser::new(JsonRecordFormat::Native, state.limits.json_depth_max, push)
@@ -267,10 +300,59 @@ impl TopicAppends<'_, '_, '_> {
                 self.caller.principal.check_topic(Operation::Write, topic.as_str())?;
                 self.caller.has_permission = true;
                 let replicas = self.state.broker.replicas();
-                entry.insert(replicas.append(topic, None, self.compression, Idempotence::None)?)
+                let mut append =
+                    replicas.append(topic, None, self.compression, Idempotence::None)?;
+                self.conditions.apply(&mut append);
+                entry.insert(append)
             }
         };
-        encoder.push(record, append)
+        if let Some(expected) = record.expected.filter(|_| !self.conditions.are_placed) {
+            self.conditions.add(append, record, expected)?;
+        }
+        encoder.push(&IncomingRecord { expected: None, ..*record }, append)
+    }
+}
+
+impl Conditions {
+    fn add(
+        &mut self,
+        append: &Append<'_>,
+        record: &IncomingRecord<'_>,
+        expected: Expected,
+    ) -> Result<(), Error> {
+        let key = record.sorted_key(append).or_else(|| record.key.map(<[u8]>::to_vec));
+        let key = Bytes::from(key.ok_or_else(|| invalid("a condition needs a `key`"))?);
+        let condition = (expected, record.partition.map(PartitionId));
+        let entry = self.by_key.entry((append.topic_name().clone(), key.clone()));
+        if *entry.or_insert(condition) != condition {
+            return Err(invalid(&format!("key {} has two different conditions", quote_key(&key))));
+        }
+        if self.by_key.len() > CONDITIONS_MAX {
+            let message = format!("more than {CONDITIONS_MAX} conditions in one transaction");
+            return Err(Error::new(ErrorKind::BodyTooLarge, message));
+        }
+        Ok(())
+    }
+
+    async fn place(&mut self, state: &HttpState) -> Result<(), Error> {
+        let mut lookups = Vec::new();
+        for ((topic, key), (_, partition)) in self.by_key.clone() {
+            let address = KeyAddress { topic, key, partition };
+            lookups.push(async move { state.broker.keys().partition_for(&address).await });
+        }
+        for ((_, partition), found) in self.by_key.values_mut().zip(join_all(lookups).await) {
+            *partition = Some(found?);
+        }
+        self.are_placed = true;
+        Ok(())
+    }
+
+    fn apply(&self, append: &mut Append<'_>) {
+        for ((topic, key), (expected, partition)) in &self.by_key {
+            if let Some(partition) = partition.filter(|_| topic == append.topic_name()) {
+                append.place(key.clone(), partition, Some(*expected));
+            }
+        }
     }
 }
 

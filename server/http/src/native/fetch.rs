@@ -254,6 +254,7 @@ pub(super) async fn fetch(
             resets,
             topic: incarnation,
             records_max,
+            keys: None,
             page_decoder,
             budget,
         };
@@ -316,7 +317,7 @@ fn preferred_replica(state: &HttpState, node: NodeId) -> Option<(HeaderName, Hea
 
 /// Adds the `ETag` to a page, and turns it into a 304 if the request's `If-None-Match` has that
 /// tag.
-fn with_etag(mut response: Response, etag: &str, headers: &HeaderMap) -> Response {
+pub(super) fn with_etag(mut response: Response, etag: &str, headers: &HeaderMap) -> Response {
     let etag_matches = headers.get(header::IF_NONE_MATCH).and_then(|value| value.to_str().ok());
     let etag_matches =
         etag_matches.is_some_and(|tags| tags.split(',').any(|candidate| candidate.trim() == etag));

@@ -4,6 +4,7 @@
 use super::event_id::EventId;
 use super::fetch::FetchParams;
 use super::follow::{self, FollowStreamOptions};
+use crate::codec::key::KeyEncoding;
 use crate::codec::media::MediaType;
 use crate::codec::offset;
 use crate::codec::record::shape::{TopicPage, V2Fetched};
@@ -28,6 +29,7 @@ use server_broker::{Fetch, FetchFrom, OffsetReset, PartitionReadResult, TopicFet
 use server_core::client_limits::ResponseBuffer;
 use server_core::error::{Error, ErrorKind};
 use server_core::partition::PartitionRead;
+use server_core::record_keys::KeySelector;
 use uuid::Uuid;
 
 const OFFERED: &[MediaType] = &[
@@ -94,6 +96,44 @@ pub(super) struct TopicParams {
     /// `value_schema` to records in the wire format of the node's schema registry.
     #[param(inline)]
     decode: Option<Decode>,
+    /// A stream sends only the committed records with this key.
+    key: Option<String>,
+    /// A stream sends only the committed records whose key starts with this.
+    key_prefix: Option<String>,
+    /// `base64` if `key` or `key_prefix` is in base64url.
+    #[param(inline)]
+    key_encoding: Option<KeyEncoding>,
+}
+
+impl TopicParams {
+    /// Returns the keys to which a stream is restricted.
+    fn key_selector(
+        &self,
+        state: &HttpState,
+        media: MediaType,
+    ) -> Result<Option<KeySelector>, Error> {
+        let invalid = |message| Err(Error::new(ErrorKind::InvalidRequest, message));
+        let text = match (&self.key, &self.key_prefix) {
+            (None, None) if self.key_encoding.is_none() => return Ok(None),
+            (Some(text), None) | (None, Some(text)) => text,
+            (None, None) | (Some(_), Some(_)) => return invalid("pass one of key and key_prefix"),
+        };
+        if follow::requested_framing(media, self.follow)?.is_none() {
+            return invalid("key and key_prefix apply to streams; …/keys/{key}/records has pages");
+        }
+        if self.isolation == Some(Isolation::Uncommitted) || self.rack.is_some() {
+            return invalid(
+                "a stream of keys has committed records from leaders, and takes no rack",
+            );
+        }
+        let bytes = self.key_encoding.unwrap_or_default().decode(text)?;
+        state.broker.keys().check(&bytes)?;
+        Ok(Some(if self.key.is_some() {
+            KeySelector::Key(bytes)
+        } else {
+            KeySelector::Prefix(bytes)
+        }))
+    }
 }
 
 /// Reads records from several partitions of a topic.
@@ -130,6 +170,7 @@ pub(super) async fn fetch(
     let media = MediaType::negotiate(&headers, OFFERED)?;
     Decode::check(query.decode, media)?;
     let page_decoder = PageDecoder::new(query.decode, &state);
+    let keys = query.key_selector(&state, media)?;
     let partitions = state.broker.cluster().topic(&topic)?.partitions;
     let starts =
         start_positions(query.offsets.as_deref(), query.offset.as_deref(), &topic, partitions)?;
@@ -169,6 +210,7 @@ pub(super) async fn fetch(
             resets,
             topic: incarnation,
             records_max,
+            keys,
             page_decoder,
             budget,
         };

@@ -6,6 +6,7 @@
 //! - Partitions with a known backlog are read one after another. Only when none has a backlog does
 //!   the stream wait on all of them.
 //! - Single-partition streams that have caught up share their chunks.
+//! - A stream of some keys gets its pages from a [`KeyFollower`] instead.
 //! - An idle stream sends periodic heartbeats. A transient failure, such as a leader election, is
 //!   retried. Any other failure, or one that persists, ends the stream with an error.
 //! - A client can resume on any node from the last event that it received.
@@ -25,13 +26,17 @@ use futures::stream::{self, StreamExt};
 use protocol::api::Isolation;
 use protocol::{PartitionId, TopicName};
 use serde_json::json;
-use server_broker::{Fetch, FetchFrom, Freshness, Holes, OffsetReset, ReadSource, Wait};
+use server_broker::{
+    Fetch, FetchFrom, Freshness, Holes, KeyFollower, OffsetReset, ReadSource, StreamPosition, Wait,
+};
 use server_core::client_limits::{Budget, ConcurrencyPermit, ResponseBuffer};
 use server_core::error::{Error, ErrorKind};
 use server_core::partition::PartitionRead;
+use server_core::record_keys::KeySelector;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The maximum number of partitions in one stream.
 pub(super) const PARTITIONS_MAX: usize = 256;
@@ -59,6 +64,8 @@ pub(super) struct FollowStreamOptions {
     pub(super) topic: Incarnation,
     /// The number of records after which the stream ends.
     pub(super) records_max: u64,
+    /// The keys whose records the stream sends, unless it sends all.
+    pub(super) keys: Option<KeySelector>,
     /// The decoding that the request asks for.
     pub(super) page_decoder: PageDecoder,
     /// The memory budget that the stream's pages are charged to.
@@ -79,6 +86,7 @@ pub(super) struct FollowStream {
     pages_since_refresh: usize,
     /// The number of records that the stream may still send.
     records_left: u64,
+    key_follower: Option<KeyFollower>,
     retry: StreamRetry,
     page_decoder: PageDecoder,
     budget: Budget,
@@ -153,6 +161,7 @@ impl FollowStreamOptions {
             resets,
             topic,
             records_max,
+            keys,
             page_decoder,
             budget,
         } = self;
@@ -186,6 +195,9 @@ impl FollowStreamOptions {
         notices.extend(
             partitions.iter().zip(requested).filter_map(|(it, from)| it.reset_notice(from)),
         );
+        let key_follower = keys.zip(partitions.first()).map(|(selector, first)| {
+            KeyFollower::new(state.broker.keys(), first.fetch.topic.clone(), topic.id, selector)
+        });
         let follow = FollowStream {
             state,
             framing,
@@ -196,6 +208,7 @@ impl FollowStreamOptions {
             all_partitions,
             pages_since_refresh: 0,
             records_left: records_max,
+            key_follower,
             retry: StreamRetry::Healthy,
             page_decoder,
             budget,
@@ -281,6 +294,13 @@ impl FollowStream {
             return self.end(StreamEndReason::MaxRecords);
         }
         let read = match self.add_new_partitions() {
+            Ok(()) if self.key_follower.is_some() => match Box::pin(self.read_keys()).await {
+                Some(Ok(None)) => {
+                    self.retry = StreamRetry::Healthy;
+                    return Some((self.framing.position(self.position()), self));
+                }
+                read => read.and_then(Result::transpose),
+            },
             Ok(()) => match self.shared_chunk().await {
                 Some(chunk) => return Some((chunk, self)),
                 None => self.read().await,
@@ -354,6 +374,32 @@ impl FollowStream {
             self.wait_for_records().await
         };
         stopping.run_until_cancelled(reading).await
+    }
+
+    /// Reads a page of the stream's keys, or none if a heartbeat is due. Returns `None` if the node
+    /// is shutting down.
+    async fn read_keys(&mut self) -> Option<Result<Option<(usize, PartitionRead)>, Error>> {
+        let position = |followed: &FollowedPartition| {
+            let FollowedPartition { fetch, next, end } = followed;
+            StreamPosition { partition: fetch.partition.0, next: *next, end: *end }
+        };
+        let mut positions: Vec<_> = self.partitions.iter().map(position).collect();
+        let deadline = Instant::now() + self.state.limits.heartbeat;
+        let reading = self.key_follower.as_mut()?.next(&mut positions, deadline);
+        let page = self.state.stopping.run_until_cancelled(reading).await?;
+        let page = page.map(|page| {
+            page.map(|(index, fetched)| {
+                let last_stable_offset = positions.get(index).map_or(0, |it| it.end.max(it.next));
+                (index, PartitionRead { fetched, last_stable_offset, aborted: Vec::new() })
+            })
+        });
+        // Positions in a topic that has replaced this one must not reach the client.
+        let name = &self.partitions.first()?.fetch.topic;
+        let page = self.topic.confirm(&self.state, name).and(page);
+        for (followed, position) in self.partitions.iter_mut().zip(positions) {
+            followed.next = position.next;
+        }
+        Some(page)
     }
 
     /// Refreshes the ends of all partitions, so that a busy partition cannot starve the others.
@@ -491,7 +537,11 @@ impl FollowStream {
         self.state.broker.replicas().record_sent(&followed.fetch.topic, &chunk.fetched, chunk.next);
         // The partition just served moves to the back of the queue.
         self.partitions.rotate_left(index + 1);
-        if chunk.records == 0 { self.framing.heartbeat() } else { bytes }
+        match (chunk.records, &self.key_follower) {
+            (0, None) => self.framing.heartbeat(),
+            (0, Some(_)) => self.framing.position(self.position()),
+            (1.., _) => bytes,
+        }
     }
 
     /// Returns the client's position once it has received all chunks so far.

@@ -6,6 +6,7 @@
 //! | start | | `retry: 1000`, and an `id:` with the start position |
 //! | record | a line | `id: …`, `data: {…}` |
 //! | heartbeat | an empty line | `: hb` |
+//! | position, in a stream of some keys | an empty line | `id: …` |
 //! | error | a line `{"error_code": …}` | `event: error`, `data: {"error_code": …}` |
 //! | other event | | `event: …`, `data: {…}` |
 //! | end | | `event: end`, `data: {"reason": …}` |
@@ -148,6 +149,14 @@ impl Framing {
         }
     }
 
+    /// Returns a heartbeat chunk that also moves the client's position.
+    pub(super) fn position(self, id: impl fmt::Display) -> Bytes {
+        match self {
+            Self::Lines => self.heartbeat(),
+            Self::Events => format!("id: {id}\n\n").into(),
+        }
+    }
+
     /// Returns the final chunk of a stream that failed.
     pub(crate) fn error_chunk(self, error: &Error) -> Bytes {
         let row = error.row();
@@ -165,6 +174,7 @@ impl Framing {
             cause: error.details.cause,
             first_lost_offset: error.details.lost.as_ref().map(|lost| lost.start),
             last_lost_offset: error.details.lost.as_ref().map(|lost| lost.end.saturating_sub(1)),
+            version: error.details.version.as_deref(),
         };
         let json = serde_json::to_string(&body).expect("an error body serializes to JSON");
         self.named_event("error", &json).unwrap_or_else(|| format!("{json}\n").into())

@@ -23,6 +23,7 @@ mod groups;
 mod guard;
 mod held_back;
 mod inventory;
+mod keys;
 mod moments;
 mod moves;
 mod produce;
@@ -113,6 +114,7 @@ pub(super) fn routes() -> Routes {
         .merge(routes!(transactions::describe))
         .merge(routes!(transactions::abort))
         .merge(routes!(held_back::list))
+        .merge(keys::routes())
         .merge(groups::routes())
         .merge(queues::routes())
 }

@@ -19,7 +19,7 @@ use crate::codec::record::shape::{Binary, Offsets, Records, V2Records};
 use crate::derives::IntoParams;
 use crate::extract::body;
 use crate::extract::{PartitionPath, QueryParams, TopicPath};
-use crate::records::{Incarnation, Submission, Submitted, hold_results, recreated};
+use crate::records::{Incarnation, Sent, Submission, Submitted, hold_results, recreated};
 use crate::response::{RecordError, json, with_results, with_unknown_outcome};
 use crate::state::HttpState;
 use axum::extract::{Request, State};
@@ -136,7 +136,7 @@ pub(super) async fn to_topic(
 ///
 /// With `If-Match: "N"`, the records are appended only if N is the offset of the partition's last
 /// record ("-1" if it has never had one). Pass `topic_id` with it, because a recreated topic
-/// can reach the same offset.
+/// can reach the same offset. The `ETag` of a page stands for the offset at which that page ends.
 ///
 /// `Producer-Id` and `Producer-Seq` identify an idempotent producer, which numbers its records in
 /// each partition from 0. Any of its last five batches may be retried, and gets the original
@@ -227,7 +227,8 @@ async fn append_records(
     let Parts { headers, .. } = &parts;
     let media = MediaType::from_content_type(headers, target.content_types)?;
     let acks = parse_acks(query.acks.as_deref())?;
-    let expected_end = expected_end(headers)?;
+    let page = headers.get(header::IF_MATCH).and_then(|tag| PageTag::parse(tag.to_str().ok()?));
+    let expected_end = page.map_or_else(|| expected_end(headers), |page| Ok(Some(page.next)))?;
     if expected_end.is_some() && target.partition.is_none() {
         let message = "If-Match needs a partition: POST to …/partitions/{partition}/records";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
@@ -248,21 +249,35 @@ async fn append_records(
         idempotence,
     )?;
     let topic = Incarnation { id: append.topic_id() };
-    if query.topic_id.is_some_and(|id| id != topic.id) {
+    if query.topic_id.into_iter().chain(page.map(|page| page.topic)).any(|id| id != topic.id) {
         return Err(recreated(append.topic_name()));
+    }
+    if let Some(page) = page.filter(|page| Some(page.partition) != target.partition) {
+        let message = format!("If-Match is the tag of a page of partition {}", page.partition);
+        return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
     let received = body::receive(state, &parts, body).await?;
     let submission = Submission { state, parts: &parts, received, terms };
-    let (result, counts, memory) = match submission.send(media, append).await? {
-        Submitted::Sent(sent) => sent,
-        Submitted::Unrepeatable(error) => return Ok(with_unknown_outcome(error)),
-    };
+    match submission.send(media, append).await? {
+        Submitted::Sent(sent) => respond(state, sent, acks, topic.id, headers),
+        Submitted::Unrepeatable(error) => Ok(with_unknown_outcome(error)),
+    }
+}
+
+/// Returns the response to an append to the topic with this id, given the request's headers.
+pub(super) fn respond(
+    state: &HttpState,
+    (result, counts, memory): Sent<Vec<u32>>,
+    acks: Acks,
+    id: Uuid,
+    headers: &HeaderMap,
+) -> Result<Response, Error> {
     if let Some(error) = result.common_error() {
         return Err(error.clone());
     }
     let body = render_offsets(&result, acks, &counts, idempotence::has_key(headers));
     let mut response = build_response(state, &result, acks, hold_results(body.freeze(), memory));
-    topic.add_header(response.headers_mut());
+    Incarnation { id }.add_header(response.headers_mut());
     Ok(response)
 }
 
@@ -345,6 +360,26 @@ pub(super) fn parse_compression(name: Option<&str>) -> Result<Compression, Error
     })
 }
 
+/// The parts of a page's `ETag` that say where the page ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct PageTag {
+    topic: Uuid,
+    partition: PartitionId,
+    next: Offset,
+}
+
+impl PageTag {
+    /// Parses `"ID.PARTITION.FROM-NEXT.…"`, which a compressing proxy may have weakened.
+    fn parse(text: &str) -> Option<Self> {
+        let mut parts = text.trim().trim_start_matches("W/").strip_prefix('"')?.split('.');
+        Some(Self {
+            topic: parts.next()?.parse().ok()?,
+            partition: PartitionId(parts.next()?.parse().ok()?),
+            next: Offset::new(parts.next()?.split_once('-')?.1.parse().ok()?),
+        })
+    }
+}
+
 /// Parses `If-Match` into the expected end offset. `If-Match: "41"` appends only if the next record
 /// gets offset 42.
 fn expected_end(headers: &HeaderMap) -> Result<Option<Offset>, Error> {
@@ -360,7 +395,8 @@ fn expected_end(headers: &HeaderMap) -> Result<Option<Offset>, Error> {
         .map(|end| Some(Offset::new(end)))
         .ok_or_else(|| {
             let message = format!(
-                "If-Match {text:?}: expected the last record's offset in quotes (\"-1\" if there is none)"
+                "If-Match {text:?}: expected the last record's offset in quotes (\"-1\" if there is none), \
+                 or the ETag of a page; the version of a key is for …/keys/{{key}}"
             );
             Error::new(ErrorKind::InvalidRequest, message)
         })

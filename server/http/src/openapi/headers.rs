@@ -57,6 +57,7 @@ const TAIL: &[Header] = &[
     number("Next-Offset", "The offset at which a fetch from `latest` starts"),
     text("ETag", "The last record's offset, quoted"),
 ];
+const VERSION: &[Header] = &[text("ETag", "The version of the key, if it has a record")];
 const NEXT_OFFSETS: &[Header] = &[text("Next-Offsets", "The `offsets` of the next fetch")];
 const STREAM: &[Header] = &[text("X-Accel-Buffering", "`no`: proxies must not buffer a stream")];
 const DURABILITY: &[Header] = &[text("Durability", "The durability that the records reached")];
@@ -83,7 +84,8 @@ const SEQUENCE: &[Header] = &[number("Producer-Expected-Seq", "The expected sequ
 
 const PREFER: &[Header] =
     &[text("Prefer", "`redirect` asks for a redirect to the node that has the partition")];
-const CONDITIONAL: &[Header] = &[text("If-None-Match", "The `ETag` of a page that the client has")];
+const CONDITIONAL: &[Header] =
+    &[text("If-None-Match", "The `ETag` of the response that the client has")];
 const RAW_RECORD_REQUEST: &[Header] = &[
     text("Record-Key", "For a raw value: the key. `Record-Header-NAME` adds a record header"),
     text("Record-Key-Encoding", "The encoding of `Record-Key`: `utf8` (default) or `base64`"),
@@ -93,6 +95,7 @@ const RAW_RECORD_REQUEST: &[Header] = &[
 const FETCH: &str = "GET /v1/topics/{topic}/partitions/{partition}/records";
 const PRODUCE_TO_TOPIC: &str = "POST /v1/topics/{topic}/records";
 const PRODUCE_TO_PARTITION: &str = "POST /v1/topics/{topic}/partitions/{partition}/records";
+const GET_KEY: &str = "GET /v1/topics/{topic}/keys/{key}";
 
 type Headers = &'static [&'static [Header]];
 
@@ -102,6 +105,14 @@ fn of_response(route: &str, status: &str) -> Headers {
         (_, "307") => &[REDIRECT, LEADER],
         (FETCH, _) => &[PAGE, TOPIC, LOG_RANGE, STABLE_END, LEADER, NEGOTIATED, RAW_RECORD, STREAM],
         (PRODUCE_TO_TOPIC | PRODUCE_TO_PARTITION, _) => &[DURABILITY, DUPLICATE, TOPIC, LEADER],
+        (GET_KEY, _) => &[VERSION, TOPIC, NEGOTIATED, RAW_RECORD],
+        ("GET /v1/topics/{topic}/keys/{key}/records", _) => &[VERSION, TOPIC],
+        (
+            "PUT /v1/topics/{topic}/keys/{key}"
+            | "DELETE /v1/topics/{topic}/keys/{key}"
+            | "POST /v1/topics/{topic}/keys/{key}/records",
+            _,
+        ) => &[VERSION, DURABILITY, DUPLICATE, TOPIC, LEADER],
         ("HEAD /v1/topics/{topic}/partitions/{partition}", _) => {
             &[TAIL, TOPIC, LOG_RANGE, STABLE_END, LEADER]
         }
@@ -127,6 +138,7 @@ fn of_response(route: &str, status: &str) -> Headers {
 fn of_request(route: &str) -> Headers {
     match route {
         FETCH => &[PREFER, CONDITIONAL],
+        GET_KEY => &[CONDITIONAL],
         PRODUCE_TO_TOPIC | PRODUCE_TO_PARTITION => &[PREFER, RAW_RECORD_REQUEST],
         _ => &[],
     }
@@ -158,7 +170,8 @@ pub(super) fn describe_error(response: &mut Response, status: u16) {
         403 => &[FENCED],
         405 => &[ALLOW],
         409 => &[RETRY, SEQUENCE, LOG_RANGE],
-        412 | 416 => &[LOG_RANGE],
+        412 => &[LOG_RANGE, VERSION],
+        416 => &[LOG_RANGE],
         _ => &[RETRY],
     };
     add(response, headers);

@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 const DESCRIPTION: &str = "The native API of Ottla, with JSON bodies wherever a route has them. \
     /openapi.json also describes the other media types and APIs.";
 /// The request headers for raw values and empty responses, which this document omits.
-const OMITTED_HEADERS: [&str; 5] =
-    ["If-None-Match", "Prefer", "Record-Key", "Record-Key-Encoding", "Record-Timestamp"];
+const OMITTED_HEADERS: [&str; 4] =
+    ["Prefer", "Record-Key", "Record-Key-Encoding", "Record-Timestamp"];
 /// The responses to such requests.
 const OMITTED_STATUSES: [&str; 3] = ["204", "304", "307"];
 
@@ -39,12 +39,14 @@ pub(crate) fn native_only(mut api: Value) -> Value {
 }
 
 fn reduce_operation(operation: &mut Value) {
+    let revalidates = operation.pointer("/responses/304").is_some();
     if let Some(Value::Array(parameters)) = operation.get_mut("parameters") {
         let is_named = |parameter: &Value, name: &str| {
             parameter.get("name").and_then(Value::as_str) == Some(name)
         };
         parameters
             .retain(|parameter| !OMITTED_HEADERS.iter().any(|name| is_named(parameter, name)));
+        parameters.retain(|parameter| !(revalidates && is_named(parameter, "If-None-Match")));
         // A client passes the `next_offset` of a page, which is a number.
         let offset = parameters.iter_mut().find(|parameter| is_named(parameter, "offset"));
         if let Some(kind) = offset.and_then(|offset| offset.pointer_mut("/schema/type")) {

@@ -30,9 +30,9 @@ pub(super) use page::{
     PageBounds, PageEnd, fill_page, record_bytes, reserve_record, write_separator,
 };
 pub(super) use poll::{GroupPage, NextPoll, PageLimits, PartitionPosition, poll_page};
-pub(super) use produce::hold_results;
+pub(super) use produce::{hold_results, parse_raw_record};
 pub(super) use selection::{
     apply_exclusion, check_selection_size, parse_partition_list, subscription, topic_partition,
     topic_partitions,
 };
-pub(super) use submit::{BodyFormat, Submission, Submitted};
+pub(super) use submit::{BodyFormat, Sent, Submission, Submitted};

@@ -44,13 +44,13 @@ pub(crate) async fn read_records<'a>(
 
 /// Hashes everything that determines the records of a request. The hash is stored, so every node
 /// and version must compute the same one.
-pub(crate) fn fingerprint(media: MediaType, headers: &HeaderMap, body: &[u8]) -> i32 {
+pub(crate) fn fingerprint(media: MediaType, scope: &[u8], headers: &HeaderMap, body: &[u8]) -> i32 {
     let is_field =
         |name: &HeaderName| media == MediaType::Octets && name.as_str().starts_with("record-");
     let mut fields: Vec<_> = headers.iter().filter(|(name, _)| is_field(name)).collect();
     // A proxy may reorder headers with different names.
     fields.sort_by_key(|(name, _)| name.as_str());
-    let mut hash = Sha256::new().chain_update(media.name());
+    let mut hash = Sha256::new().chain_update(media.name()).chain_update(scope);
     for (name, value) in fields {
         hash = hash.chain_update("\n").chain_update(name).chain_update(":").chain_update(value);
     }
@@ -127,7 +127,7 @@ fn parse_records(
 }
 
 /// Parses a single record whose value is the body and whose other fields are in request headers.
-fn parse_raw_record(
+pub(crate) fn parse_raw_record(
     headers: &HeaderMap,
     body: &Bytes,
     mut push: impl FnMut(IncomingRecord<'_>) -> Result<(), Error>,
@@ -169,6 +169,7 @@ fn parse_raw_record(
         partition: None,
         timestamp,
         deliver_at: None,
+        expected: None,
         key,
         has_json_key: false,
         value: Some(body),

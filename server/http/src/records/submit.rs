@@ -23,6 +23,11 @@ pub(crate) trait BodyFormat: Copy + Send + Sync {
     /// Returns the type under which the body counts in the fingerprint of a request.
     fn media(self) -> MediaType;
 
+    /// Returns what else distinguishes the request from others with the same body.
+    fn scope(self) -> Vec<u8> {
+        Vec::new()
+    }
+
     /// Parses the records of a body into `append`.
     fn read<'a>(
         self,
@@ -60,7 +65,7 @@ pub(crate) struct Submission<'a> {
 }
 
 /// The results of an append, the summary of its body, and the memory of the response.
-type Sent<T> = (AppendResult, T, MemoryReservation);
+pub(crate) type Sent<T> = (AppendResult, T, MemoryReservation);
 
 /// The result of a request that was not refused as a whole.
 pub(crate) enum Submitted<T> {
@@ -77,7 +82,9 @@ impl Submission<'_> {
         append: Append<'_>,
     ) -> Result<Submitted<F::Summary>, Error> {
         let user = RequestPrincipal::of(self.parts)?.identity.user.as_str();
-        let hash = || fingerprint(format.media(), &self.parts.headers, &self.received.bytes);
+        let hash = || {
+            fingerprint(format.media(), &format.scope(), &self.parts.headers, &self.received.bytes)
+        };
         let submitted = if let Some(request) = append.identify(user, hash) {
             Box::pin(self.send_keyed(format, &append, request)).await?
         } else {

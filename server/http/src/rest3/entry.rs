@@ -139,6 +139,7 @@ impl Entry {
             partition: self.partition_id,
             timestamp: Some(timestamp),
             deliver_at: None,
+            expected: None,
             key: key.as_deref(),
             has_json_key: self.key.as_ref().is_some_and(EntryData::is_plain_json),
             value: value.as_deref(),

@@ -3,7 +3,7 @@
 use crate::replicas::disks::Priority;
 use crate::replicas::leader_append::{durability, out_of_sequence};
 use crate::replicas::request::Writer;
-use crate::replicas::{AppendBatch, GetTail, Produced, Replicas};
+use crate::replicas::{AppendBatch, Appending, GetTail, Produced, Replicas};
 use crate::routing::{
     Call, Lateness, Message, NotServed, RetrySafety, Serve, Target, declare_call, plain_messages,
 };
@@ -12,7 +12,7 @@ use protocol::batch::RecordBatch;
 use raft::{Acks, Outcome};
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
-use server_core::partition::{Freshness, Receipt};
+use server_core::partition::{Freshness, KeyCheck, Receipt};
 use server_core::producers::{KeyClaim, ProducerStateManager, SequenceRejection, Stamp};
 use std::io;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use tokio::time::Instant;
 pub(crate) struct AppendKeyed {
     pub(crate) append: AppendBatch,
     /// The id under which an unstamped attempt was stored.
-    pub(super) bare_id: i64,
+    pub(in crate::replicas) bare_id: i64,
 }
 
 /// Reserves a key in its home.
@@ -63,6 +63,14 @@ impl Call for AppendKeyed {
     /// The leader looks for an earlier attempt before it rejects a batch for good.
     fn rules_out_earlier_attempts(&self, error: &Error) -> bool {
         !error.row().retriable
+    }
+}
+
+impl Appending for AppendKeyed {
+    const CONDITIONAL_KIND: u8 = 127;
+
+    fn parts(&mut self) -> (&RecordBatch, &mut Option<Arc<KeyCheck>>) {
+        self.append.parts()
     }
 }
 

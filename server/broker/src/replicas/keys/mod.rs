@@ -19,7 +19,7 @@ mod unstamped;
 
 pub(crate) use calls::{AppendKeyed, ClaimKey, FindKey};
 
-use super::{AppendBatch, Idempotence, Produced, Replicas};
+use super::{Conditional, Idempotence, Produced, Replicas};
 use crate::routing::Target;
 use calls::KeyUse;
 use protocol::partitioner::{Murmur2, Partitioner};
@@ -27,6 +27,7 @@ use protocol::{PartitionId, TopicName};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Image, Topic};
 use server_core::producers::{KeyClaim, ProducerId, Stamp};
+use server_core::record_keys::KeyCondition;
 use storage::planted;
 use tokio::time::Instant;
 
@@ -151,17 +152,21 @@ impl KeyedRequest {
 }
 
 impl Replicas {
-    /// Sends a one-shot batch to its leader. `bare_id` is the id of its key without a user.
+    /// Sends a one-shot batch to its leader.
     pub(super) async fn append_keyed(
         &self,
         target: &Target,
-        append: AppendBatch,
-        bare_id: i64,
+        call: AppendKeyed,
+        conditions: Vec<KeyCondition>,
         deadline: Instant,
     ) -> Result<Produced, Error> {
-        let batch = append.batch.clone();
-        let (produced, is_unstamped) =
-            self.router.route(self, target, AppendKeyed { append, bare_id }, deadline).await?;
+        let batch = call.append.batch.clone();
+        let (produced, is_unstamped) = if conditions.is_empty() {
+            self.router.route(self, target, call, deadline).await?
+        } else {
+            let call = Conditional { call, conditions };
+            Box::pin(self.router.route(self, target, call, deadline)).await?
+        };
         if produced.duplicate && is_unstamped {
             Box::pin(self.compare_with_stored(target, batch, produced.base_offset)).await?;
         }

@@ -4,7 +4,7 @@ use super::syntax;
 use crate::config::nearest;
 use crate::config::units::{self, Quantity};
 use crate::error::{Error, ErrorKind};
-use protocol::levels::{ACKS_ONE_LEVEL, KEY_ARCHIVE_LEVEL};
+use protocol::levels::{ACKS_ONE_LEVEL, KEY_ARCHIVE_LEVEL, KEYS_LEVEL};
 
 /// The definition of a topic setting.
 #[derive(Debug)]
@@ -54,6 +54,7 @@ pub(super) const FLUSH_MESSAGES: &str = "flush.messages";
 pub(super) const FLUSH_MS: &str = "flush.ms";
 pub(super) const FLUSH_POLICY: &str = "flush.policy";
 pub(super) const IDEMPOTENCY_WINDOW_MS: &str = "idempotency.window.ms";
+pub(super) const KEY_INDEX: &str = "key.index";
 pub(super) const KEY_SCHEMA_VALIDATION: &str = "confluent.key.schema.validation";
 pub(super) const LEADER_RACK: &str = "leader.rack";
 pub(super) const LOCAL_RETENTION_BYTES: &str = "local.retention.bytes";
@@ -185,6 +186,13 @@ pub const TABLE: &[Setting] = &[
         documentation: "The minimum time, in milliseconds, for which a partition recognizes the retry of a request \
                         with an Idempotency-Key or a producer id, at any rate of writes. 1000 to 604800000.",
         values: AllowedSettingValues::Number { min: 1000, max: 604_800_000 },
+    },
+    Setting {
+        name: KEY_INDEX,
+        default: "auto",
+        documentation: "When the replicas keep the index that requests by key need: auto (from such a request until \
+                        a week has passed without one) or always (so that none waits for it to be built).",
+        values: AllowedSettingValues::OneOf(&["auto", "always"]),
     },
     Setting {
         name: LEADER_RACK,
@@ -370,6 +378,7 @@ impl Setting {
         match self.name {
             ACKS_ONE_POLICY => ACKS_ONE_LEVEL,
             IDEMPOTENCY_WINDOW_MS => KEY_ARCHIVE_LEVEL,
+            KEY_INDEX => KEYS_LEVEL,
             _ => 1,
         }
     }

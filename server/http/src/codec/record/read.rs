@@ -12,6 +12,7 @@ use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess,
 use serde_json::value::RawValue;
 use server_broker::{Append, NewRecord};
 use server_core::error::{Error, ErrorKind};
+use server_core::record_keys::Expected;
 use std::fmt;
 
 /// A record parsed from a request.
@@ -25,6 +26,8 @@ pub(crate) struct IncomingRecord<'a> {
     pub(crate) timestamp: Option<i64>,
     /// The time before which no queue delivers the record, in milliseconds.
     pub(crate) deliver_at: Option<i64>,
+    /// The condition on the record's key, which only a transaction may have.
+    pub(crate) expected: Option<Expected>,
     /// The key of the record.
     pub(crate) key: Option<&'a [u8]>,
     /// Whether the key was given as a JSON value, and not as a string.
@@ -40,12 +43,21 @@ pub(crate) struct IncomingRecord<'a> {
 }
 
 impl IncomingRecord<'_> {
+    /// Returns the key as the topic stores it, if that differs from the request's.
+    pub(crate) fn sorted_key(&self, append: &Append<'_>) -> Option<Vec<u8>> {
+        let is_sorted = self.has_json_key && canonical::sorts_keys(append.topic_id());
+        self.key.filter(|_| is_sorted).and_then(canonical::sort_fields)
+    }
+
     /// Adds the record to a request's append.
     pub(crate) fn push_into(&self, append: &mut Append<'_>) -> Result<(), Error> {
         let Self { partition, timestamp, key, value, headers, .. } = *self;
-        let json_key =
-            key.filter(|_| self.has_json_key && canonical::sorts_keys(append.topic_id()));
-        let sorted = json_key.and_then(canonical::sort_fields);
+        if self.expected.is_some() {
+            let message = "if_match and if_none_match apply only in POST /v1/transactions; a write \
+                           to …/keys/{key} takes them as headers";
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
+        }
+        let sorted = self.sorted_key(append);
         let record = NewRecord { partition, timestamp, key: sorted.as_deref().or(key), value };
         let Some(deliver_at) = self.deliver_at else { return append.push(record, &headers.iter()) };
         let deliver_at = deliver_at.to_string();
@@ -83,6 +95,11 @@ struct RawJsonRecord<'a> {
     value_schema: Option<&'a RawValue>,
     #[serde(borrow, default)]
     topic: Option<&'a RawValue>,
+    // A null would turn the missing version of a new key into an unguarded write.
+    #[serde(default, deserialize_with = "text")]
+    if_match: Option<String>,
+    #[serde(default, deserialize_with = "text")]
+    if_none_match: Option<String>,
     // The other fields are ignored, so that a record from a fetch or a queue can be produced again
     // unchanged.
     #[serde(default, rename = "offset")]
@@ -93,6 +110,11 @@ struct RawJsonRecord<'a> {
     _delivery_count: Option<IgnoredAny>,
     #[serde(default, rename = "locked_until")]
     _locked_until: Option<IgnoredAny>,
+}
+
+/// Reads an optional field that cannot be null.
+fn text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    String::deserialize(deserializer).map(Some)
 }
 
 /// The encodings of a key, and the one that `decode=json` adds.
@@ -236,6 +258,8 @@ impl<F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> RecordParser<F> {
             partition: raw.partition,
             timestamp,
             deliver_at,
+            expected: Expected::parse(raw.if_match.as_deref(), raw.if_none_match.as_deref())
+                .map_err(add_context)?,
             key,
             has_json_key: raw.key.is_some_and(|key| !key.get().starts_with('"')),
             value,

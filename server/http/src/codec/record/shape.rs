@@ -67,6 +67,14 @@ pub(crate) struct Record {
     /// fetched record can be produced again unchanged.
     #[serde(default)]
     topic: Option<String>,
+    /// Only in a transaction: the version that the key must have, or `*` if it must have a value.
+    #[serde(default)]
+    #[schema(nullable = false)]
+    if_match: Option<String>,
+    /// Only in a transaction: `*` if the key must have no value.
+    #[serde(default)]
+    #[schema(nullable = false)]
+    if_none_match: Option<String>,
     /// Ignored, so that a fetched record can be produced again unchanged.
     #[serde(default)]
     offset: Option<u64>,

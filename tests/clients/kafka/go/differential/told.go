@@ -36,7 +36,7 @@ var onlyOne = []string{
 	"follower.replication.throttled.replicas", "leader.replication.throttled.replicas", "index.interval.bytes",
 	"preallocate", "segment.index.bytes", "segment.jitter.ms", "unclean.leader.election.enable", "flush.policy", "leader.rack",
 	"confluent.key.schema.validation", "confluent.value.schema.validation", "schema.registry.builtin", "acks.one.policy",
-	"idempotency.window.ms",
+	"idempotency.window.ms", "key.index",
 }
 
 // keys are the fields that say what an element of a list is about; lists are compared in any order.

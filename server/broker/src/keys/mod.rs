@@ -1,0 +1,256 @@
+//! Reads and follows the records of one key, through any node.
+//!
+//! ```text
+//!   Keys ── finds the partition of a key, its newest record and its history
+//!     ├── follower ── the next records of a stream that has a key or a prefix
+//!     ├── watch    ── reads new records once for all such streams of a topic
+//!     └── indexer  ── keeps this node's indexes up to date, and removes unused ones
+//! ```
+//!
+//! Clients choose partitions in different ways, and a topic can grow, so a key may be in any
+//! partition. A lookup therefore asks all of them, with one call for each leader. Offsets do not
+//! order the records of different partitions, so a key that several have is refused.
+
+mod follower;
+mod indexer;
+mod watch;
+
+pub use follower::{KeyFollower, StreamPosition};
+pub(crate) use indexer::{Indexer, KeepIndex};
+
+use crate::cluster::Cluster;
+use crate::replicas::{KEY_WAIT_MAX, QueryKey, READ_TIMEOUT, Replicas, undecided_key};
+use crate::routing::{Router, Target};
+use bytes::Bytes;
+use protocol::levels::KEYS_LEVEL;
+use protocol::partitioner::{Murmur2, Partitioner};
+use protocol::{PartitionId, TopicName};
+use server_core::error::{Error, ErrorKind};
+use server_core::fan_out::join_all;
+use server_core::metadata::Topic;
+use server_core::partition::{Freshness, KeyPage, KeyQuery};
+use server_core::record_keys::{KEY_BYTES_MAX, KeyRecord, KeyVersion, quote_key};
+use server_core::shared_rounds::SharedRounds;
+use server_core::tasks::{Tasks, boxed};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::time::Instant;
+use uuid::Uuid;
+use watch::Watches;
+
+/// The interface for requests by key.
+pub struct Keys {
+    router: Arc<Router>,
+    replicas: Arc<Replicas>,
+    cluster: Arc<Cluster>,
+    metadata_rounds: SharedRounds,
+    watches: Watches,
+}
+
+/// A key of a topic.
+#[derive(Debug, Clone)]
+pub struct KeyAddress {
+    pub topic: TopicName,
+    pub key: Bytes,
+    /// The only partition to consider, if the request names one.
+    pub partition: Option<PartitionId>,
+}
+
+/// How a lookup treats time and open transactions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lookup {
+    /// It sees every acknowledged write, and waits for a transaction that has written the key.
+    Linearizable,
+    /// It sees what the leaders know to be committed, and passes over open transactions.
+    Leader,
+    /// It only finds the partition for a write, for which an open transaction is no obstacle.
+    Partition,
+}
+
+/// The result of a lookup.
+pub struct FoundKey {
+    pub topic_id: Uuid,
+    /// The partition that has the key, or else the one that it hashes to.
+    pub partition: PartitionId,
+    /// The key's newest record with its partition's ends.
+    pub page: KeyPage,
+    /// Whether no record of the key can have been removed.
+    pub is_complete: bool,
+}
+
+impl FoundKey {
+    pub fn newest(&self) -> Option<&KeyRecord> {
+        self.page.records.first()
+    }
+
+    pub fn version_at(&self, offset: u64) -> KeyVersion {
+        KeyVersion::new(self.topic_id, self.partition.0, offset)
+    }
+}
+
+impl Keys {
+    pub(crate) fn new(
+        router: Arc<Router>,
+        replicas: Arc<Replicas>,
+        cluster: Arc<Cluster>,
+        tasks: Tasks,
+    ) -> Self {
+        let watches = Watches::new(Arc::clone(&replicas), tasks);
+        Self { router, replicas, cluster, metadata_rounds: SharedRounds::default(), watches }
+    }
+
+    /// Fails unless the cluster can serve requests for a key of this size.
+    pub fn check(&self, key: &[u8]) -> Result<(), Error> {
+        if key.len() > KEY_BYTES_MAX {
+            let message = format!("the key has {} bytes; the limit is {KEY_BYTES_MAX}", key.len());
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
+        }
+        self.router.image().require_level(KEYS_LEVEL, "a request by key")
+    }
+
+    /// Returns the partition to which the next record of a key belongs.
+    #[boxed]
+    pub async fn partition_for(&self, address: &KeyAddress) -> Result<PartitionId, Error> {
+        let Some(partition) = address.partition else {
+            return Ok(self.find(address, Lookup::Partition).await?.partition);
+        };
+        self.check(&address.key)?;
+        self.router.partition(&address.topic, partition).map(|_| partition)
+    }
+
+    /// Finds the newest record of a key.
+    #[boxed]
+    pub async fn find(&self, address: &KeyAddress, lookup: Lookup) -> Result<FoundKey, Error> {
+        self.check(&address.key)?;
+        let _permit = self.replicas.admission().fetch()?;
+        let deadline = Instant::now() + KEY_WAIT_MAX + READ_TIMEOUT;
+        let topic = || self.router.image().topic(&address.topic).cloned();
+        let shape =
+            |topic: Result<Arc<Topic>, Error>| topic.ok().map(|it| (it.id, it.partition_count()));
+        loop {
+            // The topic may have been created, replaced or extended unknown to this node.
+            let round = async { Box::pin(self.cluster.current_image(deadline)).await.map(drop) };
+            let confirmed = async {
+                if lookup == Lookup::Leader {
+                    return Ok(());
+                }
+                self.metadata_rounds.confirm(round).await.map_err(|error| {
+                    let message = format!("the partitions of the topic are not certain: {error}");
+                    Error::new(ErrorKind::NotReady, message)
+                })
+            };
+            let seen = topic();
+            let finding = async { self.find_in(&*seen.clone()?, address, lookup, deadline).await };
+            let (confirmed, found) = futures::join!(confirmed, Box::pin(finding));
+            confirmed?;
+            if shape(seen) == shape(topic()) {
+                return found;
+            }
+        }
+    }
+
+    async fn find_in(
+        &self,
+        topic: &Topic,
+        address: &KeyAddress,
+        lookup: Lookup,
+        deadline: Instant,
+    ) -> Result<FoundKey, Error> {
+        let KeyAddress { topic: name, key, partition } = address;
+        let partitions: Vec<PartitionId> = match partition {
+            Some(partition) => vec![*partition],
+            None => (0..topic.partition_count()).map(PartitionId).collect(),
+        };
+        let query =
+            KeyQuery { skips_undecided: lookup == Lookup::Leader, ..KeyQuery::newest(key.clone()) };
+        let freshness =
+            if lookup == Lookup::Leader { Freshness::Leader } else { Freshness::Linearizable };
+        let call =
+            QueryKey { query, freshness, waits: lookup != Lookup::Partition, others: Vec::new() };
+        let mut pages = self.query_all(name, &partitions, &call, deadline).await?;
+        let is_complete =
+            topic.settings.cleaning().is_none() && pages.values().all(|page| page.is_complete);
+        let has_key = |page: &KeyPage| !page.records.is_empty() || page.undecided.is_some();
+        let holders: Vec<u32> = pages.iter().filter(|it| has_key(it.1)).map(|it| *it.0).collect();
+        let partition = match holders.as_slice() {
+            [] => partition.unwrap_or_else(|| Murmur2.partition(key, topic.partition_count())),
+            [only] => PartitionId(*only),
+            several => return Err(split_key(address, several)),
+        };
+        let page = pages.remove(&partition.0).expect("every candidate was asked");
+        if lookup == Lookup::Linearizable && page.awaited_producer().is_some() {
+            return Err(undecided_key(name.as_str(), key));
+        }
+        Ok(FoundKey { topic_id: topic.id, partition, page, is_complete })
+    }
+
+    /// Reads records of a key in one partition, whose ends the caller has confirmed.
+    #[boxed]
+    pub async fn read(
+        &self,
+        topic: &TopicName,
+        partition: PartitionId,
+        query: KeyQuery,
+    ) -> Result<KeyPage, Error> {
+        let _permit = self.replicas.admission().fetch()?;
+        let deadline = Instant::now() + KEY_WAIT_MAX + READ_TIMEOUT;
+        let call =
+            QueryKey { query, freshness: Freshness::Leader, waits: true, others: Vec::new() };
+        let mut pages = self.query_all(topic, &[partition], &call, deadline).await?;
+        let page = pages.remove(&partition.0).expect("the partition was asked");
+        if page.awaited_producer().is_some() {
+            return Err(undecided_key(topic.as_str(), &call.query.key));
+        }
+        Ok(page)
+    }
+
+    /// Runs a query in each partition. Those whose leader is unknown or has changed get a call of
+    /// their own.
+    async fn query_all(
+        &self,
+        topic: &TopicName,
+        partitions: &[PartitionId],
+        call: &QueryKey,
+        deadline: Instant,
+    ) -> Result<BTreeMap<u32, KeyPage>, Error> {
+        let image = self.router.image();
+        let mut by_leader = BTreeMap::<_, Vec<_>>::new();
+        for partition in partitions {
+            let placement = image.partition(topic, *partition)?.1;
+            let leader = self.router.likely_leader(placement.group).ok_or(*partition);
+            by_leader.entry(leader).or_default().push((partition.0, placement));
+        }
+        let mut pending: Vec<_> = by_leader.into_values().collect();
+        let mut pages = BTreeMap::new();
+        while !pending.is_empty() {
+            let calls =
+                pending.iter().filter_map(|group| group.split_first()).map(|(first, rest)| {
+                    let target = Target::from_placement(format!("{topic}-{}", first.0), first.1);
+                    let others = rest.iter().map(|(_, placement)| placement.group).collect();
+                    let call = QueryKey { others, ..call.clone() };
+                    async move { self.router.route(&*self.replicas, &target, call, deadline).await }
+                });
+            let replies = join_all(calls.collect::<Vec<_>>()).await;
+            for (group, reply) in std::mem::take(&mut pending).into_iter().zip(replies) {
+                let mut results = reply?.0.into_iter();
+                for (partition, placement) in group {
+                    match results.next().flatten() {
+                        Some(page) => drop(pages.insert(partition, page?)),
+                        None => pending.push(vec![(partition, placement)]),
+                    }
+                }
+            }
+        }
+        Ok(pages)
+    }
+}
+
+fn split_key(KeyAddress { topic, key, .. }: &KeyAddress, partitions: &[u32]) -> Error {
+    let message = format!(
+        "key {} has records in the partitions {partitions:?} of topic {topic}, which do not order \
+         them; its writers use different partitioners, or partitions were added. Choose one with \
+         the parameter partition",
+        quote_key(key)
+    );
+    Error::new(ErrorKind::SplitKey, message)
+}

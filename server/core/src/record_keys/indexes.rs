@@ -1,0 +1,144 @@
+//! The replicas of a node that keep an index, and the memory that the indexes share.
+
+use super::run::ENTRY_BYTES;
+use parking_lot::Mutex;
+use raft::GroupId;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use storage::MemoryPart;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// The memory of an entry that is not in a run yet.
+pub(super) const RECENT_ENTRY_BYTES: usize = 32;
+/// The bounds of the number of such entries in one index.
+const RECENT_ENTRIES: (usize, usize) = (32, 65_536);
+/// The number of runs among which an index divides its memory for fences.
+const EXPECTED_RUNS: usize = 16;
+const FENCES_MAX: usize = 4096;
+/// The minimum interval at which a leader tells its followers that an index is in use.
+const ANNOUNCEMENT_INTERVAL: Duration = Duration::from_mins(1);
+
+/// The memory of all indexes. Each gets an equal share, half for recent entries and half for runs.
+#[derive(Debug)]
+pub struct IndexBudget {
+    bytes_max: usize,
+    pub(super) indexes: AtomicUsize,
+    pub(super) bytes: AtomicUsize,
+}
+
+/// The indexes of a node.
+pub struct KeyIndexes {
+    root: PathBuf,
+    pub(crate) budget: Arc<IndexBudget>,
+    uses: Mutex<BTreeMap<GroupId, Use>>,
+    /// Notified when a replica gets an index.
+    pub started: Notify,
+}
+
+struct Use {
+    at: Instant,
+    announced_at: Option<Instant>,
+    is_announced: bool,
+}
+
+impl IndexBudget {
+    pub fn new(bytes_max: usize) -> Self {
+        Self { bytes_max, indexes: AtomicUsize::new(0), bytes: AtomicUsize::new(0) }
+    }
+
+    pub fn usage(&self) -> MemoryPart {
+        MemoryPart::new("record_keys", self.bytes.load(Ordering::Relaxed), self.bytes_max)
+    }
+
+    pub(super) fn recent_entries_max(&self) -> usize {
+        (self.half_share() / RECENT_ENTRY_BYTES).clamp(RECENT_ENTRIES.0, RECENT_ENTRIES.1)
+    }
+
+    pub(super) fn fences_max(&self) -> usize {
+        (self.half_share() / EXPECTED_RUNS / ENTRY_BYTES).min(FENCES_MAX)
+    }
+
+    fn half_share(&self) -> usize {
+        self.bytes_max / 2 / self.indexes.load(Ordering::Relaxed).max(1)
+    }
+}
+
+impl KeyIndexes {
+    /// Finds the indexes in a data directory. A start counts as a use of each.
+    pub fn open(data: &Path, budget: Arc<IndexBudget>) -> io::Result<Self> {
+        let root = data.join("keys");
+        let indexes = Self { root, budget, uses: Mutex::default(), started: Notify::new() };
+        if indexes.root.is_dir() {
+            for entry in indexes.root.read_dir()? {
+                let group = entry?.file_name().to_str().and_then(|name| name.parse().ok());
+                group.map(GroupId::new).into_iter().for_each(|group| indexes.keep(group));
+            }
+        }
+        Ok(indexes)
+    }
+
+    /// Records that the index of a replica is needed, although this node has not used it.
+    pub fn keep(&self, group: GroupId) {
+        self.touch(group, true);
+    }
+
+    /// Records a lookup.
+    pub(crate) fn record_use(&self, group: GroupId) {
+        self.touch(group, false);
+    }
+
+    fn touch(&self, group: GroupId, is_announced: bool) {
+        let at = Instant::now();
+        let mut all = self.uses.lock();
+        let used = all.entry(group).or_insert_with(|| {
+            self.started.notify_one();
+            Use { at, announced_at: None, is_announced }
+        });
+        used.at = at;
+        used.is_announced &= is_announced;
+    }
+
+    /// Returns each replica that has an index, with the time since it was last needed.
+    pub fn idle_times(&self) -> Vec<(GroupId, Duration)> {
+        self.uses.lock().iter().map(|(group, used)| (*group, used.at.elapsed())).collect()
+    }
+
+    /// Returns whether the other replicas are due to hear that the index is in use.
+    pub fn take_announcement(&self, group: GroupId) -> bool {
+        let mut all = self.uses.lock();
+        let is_due = |used: &&mut Use| {
+            !used.is_announced
+                && used.announced_at.is_none_or(|at| at.elapsed() >= ANNOUNCEMENT_INTERVAL)
+        };
+        let Some(used) = all.get_mut(&group).filter(is_due) else { return false };
+        (used.announced_at, used.is_announced) = (Some(Instant::now()), true);
+        true
+    }
+
+    /// Returns whether the replica has an index, or is about to get one.
+    pub fn has(&self, group: GroupId) -> bool {
+        self.uses.lock().contains_key(&group)
+    }
+
+    /// Stops maintaining the index of a replica.
+    pub fn forget(&self, group: GroupId) {
+        self.uses.lock().remove(&group);
+    }
+
+    /// Removes the files of a replica's index. It blocks.
+    pub fn remove_files(&self, group: GroupId) -> io::Result<()> {
+        match std::fs::remove_dir_all(self.dir(group)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
+    }
+
+    pub(crate) fn dir(&self, group: GroupId) -> PathBuf {
+        self.root.join(group.get().to_string())
+    }
+}

@@ -1,0 +1,48 @@
+//! Finds the records of a key in one replica, and describes conditions on keys.
+//!
+//! ```text
+//!   indexes    which replicas of a node have an index, and the memory that these share
+//!   index      the offsets of each key's hash: recent ones in memory, all others in runs
+//!   run        a sorted file of such entries
+//!   select     cuts the wanted records out of a batch
+//!   condition  versions, and what a conditional write expects
+//!   locks      keeps conditional writes of one key from overlapping
+//! ```
+//!
+//! An index is a cache of the committed log, and may be deleted at any time.
+//!
+//! Invariants:
+//! - An index has an entry for every record with a key in the offsets that it covers. It may have
+//!   others, so each entry is confirmed against the log.
+//! - A lookup uses an index only for offsets that it covers.
+
+mod condition;
+mod index;
+mod indexes;
+mod locks;
+mod run;
+mod select;
+
+pub use condition::{CONDITIONS_MAX, Expected, KEY_BYTES_MAX, KeyCondition, KeyVersion, quote_key};
+pub(crate) use index::{KeyIndex, StoredRun};
+pub use indexes::{IndexBudget, KeyIndexes};
+pub(crate) use locks::KeyLock;
+pub(crate) use run::Access;
+pub use select::{KeyRecord, KeySelector, Order, Selection};
+
+use crate::shared_rounds::SharedRounds;
+use locks::KeyLocks;
+use parking_lot::Mutex;
+use std::sync::Arc;
+
+/// What a replica keeps for requests by key. None of it is replicated.
+#[derive(Default)]
+pub struct KeyState {
+    pub(crate) index: Mutex<Option<Arc<KeyIndex>>>,
+    /// The index that is being built to replace one with many compacted records.
+    pub(crate) replacement: Mutex<Option<Arc<KeyIndex>>>,
+    /// Held while the index is opened or discarded.
+    pub(crate) opening: tokio::sync::Mutex<()>,
+    pub(crate) locks: Arc<KeyLocks>,
+    pub(crate) confirmations: SharedRounds,
+}
