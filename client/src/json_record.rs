@@ -1,13 +1,14 @@
-//! Decodes the JSON form of a record, which searches and queues return.
+//! The JSON forms of a record: the one that brokers return, and the one that they accept.
 
 use crate::Error;
 use crate::consumer::Record;
+use crate::producer::NewRecord;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use protocol::batch::RecordHeader;
 use protocol::{PartitionId, TopicName, TopicPartition};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// A record in a JSON response.
@@ -64,4 +65,64 @@ fn decode(text: Option<String>, encoding: Option<Encoding>) -> Result<Option<Byt
             .map_err(|error| Error::Unreadable(format!("a record's base64: {error}"))),
     };
     text.map(decode).transpose()
+}
+
+/// A record in a JSON request.
+#[derive(Debug, Serialize)]
+pub(crate) struct NewJsonRecord {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    topic: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    partition: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timestamp: Option<i64>,
+    key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_encoding: Option<&'static str>,
+    value: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_encoding: Option<&'static str>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    headers: Vec<NewJsonHeader>,
+}
+
+#[derive(Debug, Serialize)]
+struct NewJsonHeader {
+    name: String,
+    value: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encoding: Option<&'static str>,
+}
+
+impl NewJsonRecord {
+    /// Encodes the key, the value and the headers.
+    pub(crate) fn new(record: &NewRecord<'_>) -> Self {
+        let (key, key_encoding) = encode(record.key);
+        let (value, value_encoding) = encode(record.value);
+        let headers = record.headers.iter().map(|&(name, value)| {
+            let (value, encoding) = encode(value);
+            NewJsonHeader { name: name.to_owned(), value, encoding }
+        });
+        Self {
+            topic: Some(record.topic.to_owned()),
+            partition: record.partition.map(|partition| partition.0),
+            timestamp: record.timestamp,
+            key,
+            key_encoding,
+            value,
+            value_encoding,
+            headers: headers.collect(),
+        }
+    }
+}
+
+/// Returns bytes as a JSON string, with the name of its encoding unless it is plain text.
+fn encode(bytes: Option<&[u8]>) -> (Option<String>, Option<&'static str>) {
+    let Some(bytes) = bytes else { return (None, None) };
+    // JSON escapes most control characters as six bytes each.
+    let is_compact = |text: &&str| !text.bytes().any(|it| it < b' ' && !it.is_ascii_whitespace());
+    match std::str::from_utf8(bytes).ok().filter(is_compact) {
+        Some(text) => (Some(text.to_owned()), None),
+        None => (Some(STANDARD.encode(bytes)), Some("base64")),
+    }
 }

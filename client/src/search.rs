@@ -6,27 +6,24 @@
 
 use super::consumer::Record;
 use super::json_record::JsonRecord;
-use super::{Backoff, Call, CallResponse, Client, Error, ErrorBody, NoResponse};
+use super::line_stream::{LINE_BYTES_MAX, Lines, stream_error};
+use super::{Backoff, Call, Client, Error, NoResponse};
 use futures::StreamExt as _;
-use futures::stream::BoxStream;
 use protocol::path::segment;
-use protocol::{PartitionId, TopicName, WriteOutcome};
+use protocol::{PartitionId, TopicName};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::ops::Range;
-use std::{fmt, io};
 use tokio::time::{sleep, timeout};
-use tokio_util::codec::{FramedRead, LinesCodec, LinesCodecError};
-use tokio_util::io::StreamReader;
+use tokio_util::codec::LinesCodecError;
 
 /// The maximum number of partitions in one request, which bounds the length of its URL.
 const REQUEST_PARTITIONS_MAX: usize = 100;
 /// The number of matches after which a broker ends a response.
 const REQUEST_MATCHES_MAX: u64 = 10_000;
-/// The maximum length of a response line, which holds one record as JSON.
-const LINE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// The conditions of a search. A record matches if it meets all conditions that are set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -87,7 +84,7 @@ struct SearchResponse {
     partitions: Vec<PartitionId>,
     /// The count in the last progress line.
     undecoded_records: u64,
-    lines: BoxStream<'static, Result<String, LinesCodecError>>,
+    lines: Lines,
 }
 
 impl Client {
@@ -271,16 +268,8 @@ impl Search {
             .collect();
         let isolation = self.client.isolation_parameter();
         let target = format!("/v1/topics/{}/search?{}{isolation}", self.topic, query.join("&"));
-        let url = self.client.url(broker, &target).map_err(Error::NotSent)?;
         let call = Call::get(target).accept("application/x-ndjson");
-        self.client.admit(broker, tokio::time::Instant::now() + self.client.timeout).await?;
-        let response = self.client.execute(broker, call.build_request(url)).await?;
-        if !response.status().is_success() {
-            return Err(CallResponse::read(broker, response).await?.to_error(broker, &call));
-        }
-        let body =
-            StreamReader::new(response.bytes_stream().map(|it| it.map_err(io::Error::other)));
-        let lines = FramedRead::new(body, LinesCodec::new_with_max_length(LINE_BYTES_MAX)).boxed();
+        let lines = self.client.open_lines(broker, &call).await?;
         Ok(SearchResponse { broker: broker.to_owned(), partitions, undecoded_records: 0, lines })
     }
 
@@ -382,13 +371,7 @@ impl Line {
                 .map_err(|error| Error::Unreadable(format!("search response: {error}")))
         }
         match json(line)? {
-            Kind { error_code: Some(code), .. } => {
-                // An error code above 999 starts with its HTTP status.
-                let status =
-                    u16::try_from(if code > 999 { code / 100 } else { code }).unwrap_or(500);
-                let error = ErrorBody { outcome: Some(WriteOutcome::NotAppended), ..json(line)? };
-                Err(Error::Refused { status, error, retry_after: None })
-            }
+            Kind { error_code: Some(_), .. } => Err(stream_error(json(line)?)),
             Kind { offset: Some(_), key_schema: key, value_schema: value, .. } => {
                 Ok(Self::Record(json(line)?, Decodings { key, value }))
             }

@@ -5,15 +5,13 @@
 
 use crate::call::random_key;
 use crate::groups::BoundCommit;
+use crate::json_record::NewJsonRecord;
 use crate::producer::NewRecord;
-use crate::{Backoff, Call, Client, Commit, Committer, Consumer, Error};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
+use crate::{Call, Client, Commit, Committer, Consumer, Error};
+use protocol::TopicPartition;
 use protocol::api::TransactionReceipt;
-use protocol::{ErrorKind, TopicPartition, WriteOutcome};
 use reqwest::Method;
 use serde::Serialize;
-use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 /// Collects the records and offsets of a [`Transaction`]. Nothing is sent until the transaction is
@@ -41,7 +39,7 @@ use uuid::Uuid;
 #[derive(Debug)]
 pub struct TransactionBuilder {
     client: Client,
-    records: Vec<JsonRecord>,
+    records: Vec<NewJsonRecord>,
     offsets: Option<GroupOffsets>,
     key: Option<String>,
 }
@@ -62,34 +60,9 @@ pub struct Transaction {
 #[derive(Serialize)]
 struct TransactionRequest<'a> {
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
-    records: &'a [JsonRecord],
+    records: &'a [NewJsonRecord],
     #[serde(flatten)]
     offsets: Option<&'a GroupOffsets>,
-}
-
-#[derive(Debug, Serialize)]
-struct JsonRecord {
-    topic: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    partition: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    timestamp: Option<i64>,
-    key: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key_encoding: Option<&'static str>,
-    value: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value_encoding: Option<&'static str>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    headers: Vec<JsonHeader>,
-}
-
-#[derive(Debug, Serialize)]
-struct JsonHeader {
-    name: String,
-    value: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    encoding: Option<&'static str>,
 }
 
 #[derive(Debug, Serialize)]
@@ -113,17 +86,6 @@ struct JsonOffset {
     topic_id: Option<Uuid>,
 }
 
-/// Returns bytes as a JSON string, with the name of its encoding unless it is plain text.
-fn encode(bytes: Option<&[u8]>) -> (Option<String>, Option<&'static str>) {
-    let Some(bytes) = bytes else { return (None, None) };
-    // JSON escapes most control characters as six bytes each.
-    let is_compact = |text: &&str| !text.bytes().any(|it| it < b' ' && !it.is_ascii_whitespace());
-    match std::str::from_utf8(bytes).ok().filter(is_compact) {
-        Some(text) => (Some(text.to_owned()), None),
-        None => (Some(BASE64.encode(bytes)), Some("base64")),
-    }
-}
-
 impl Client {
     /// Returns a builder for a transaction.
     pub fn transaction(&self) -> TransactionBuilder {
@@ -135,22 +97,7 @@ impl TransactionBuilder {
     /// Adds a record. The records of a partition are appended in the order in which they were
     /// added.
     pub fn push(&mut self, record: &NewRecord<'_>) -> &mut Self {
-        let (key, key_encoding) = encode(record.key);
-        let (value, value_encoding) = encode(record.value);
-        let headers = record.headers.iter().map(|&(name, value)| {
-            let (value, encoding) = encode(value);
-            JsonHeader { name: name.to_owned(), value, encoding }
-        });
-        self.records.push(JsonRecord {
-            topic: record.topic.to_owned(),
-            partition: record.partition.map(|partition| partition.0),
-            timestamp: record.timestamp,
-            key,
-            key_encoding,
-            value,
-            value_encoding,
-            headers: headers.collect(),
-        });
+        self.records.push(NewJsonRecord::new(record));
         self
     }
 
@@ -237,59 +184,20 @@ impl Transaction {
     /// If [`Error::outcome`] is [`WriteOutcome::NotAppended`], nothing took effect. Otherwise the
     /// transaction may have been committed. While the error [is transient](Error::is_transient),
     /// call this method again instead of building a new transaction.
+    ///
+    /// [`WriteOutcome::NotAppended`]: protocol::WriteOutcome::NotAppended
     pub async fn commit(&mut self) -> Result<TransactionReceipt, Error> {
         let Some(call) = &self.call else {
             return Ok(TransactionReceipt::new(false, Some(Vec::new())));
         };
-        // An attempt gets half of the time, so that a hung broker leaves time to try another.
-        let timeout = self.client.timeout();
-        let start = Instant::now();
-        let mut backoff = Backoff::default();
-        loop {
-            let was_in_doubt = std::mem::replace(&mut self.is_in_doubt, true);
-            let deadline =
-                Instant::now() + timeout.saturating_sub(start.elapsed()).min(timeout / 2);
-            let error = match self.client.send(call, deadline).await {
-                Ok(response) => return response.json(),
-                Err(error) if self.owns_key => with_outcome_of_attempt(error),
-                Err(error) => error,
-            };
-            self.is_in_doubt = was_in_doubt || error.outcome() == WriteOutcome::Unknown;
-            let delay = backoff.next(error.retry_after());
-            if !error.is_transient() || start.elapsed() + delay + timeout / 10 >= timeout {
-                return Err(if was_in_doubt { with_unknown_outcome(error) } else { error });
-            }
-            sleep(delay).await;
-        }
-    }
-}
-
-/// Narrows the outcome to this attempt. The broker also allows for attempts that it cannot see.
-fn with_outcome_of_attempt(mut refusal: Error) -> Error {
-    if let Error::Refused { error, .. } = &mut refusal
-        && error.outcome.is_some()
-        && let Some(kind) = ErrorKind::ALL.iter().find(|kind| kind.row().code == error.error_code)
-    {
-        error.outcome = Some(kind.row().outcome);
-    }
-    refusal
-}
-
-/// Converts the error of a retry, which does not show what became of the earlier attempts.
-fn with_unknown_outcome(error: Error) -> Error {
-    match error {
-        Error::NotSent(reason) | Error::Unreachable { why: reason, .. } => Error::Lost(reason),
-        Error::Refused { status, mut error, retry_after } => {
-            error.outcome = Some(WriteOutcome::Unknown);
-            Error::Refused { status, error, retry_after }
-        }
-        Error::Lost(_) | Error::Unreadable(_) | Error::Invalid(_) | Error::Closed => error,
+        self.client.send_keyed(call, self.owns_key, &mut self.is_in_doubt).await?.json()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use protocol::WriteOutcome;
     use std::time::Duration;
 
     #[tokio::test]
