@@ -1,10 +1,10 @@
 //! An HTTP request that can be sent to any broker, and its response.
 
-use super::{Error, ErrorBody};
+use super::{Condition, Error, ErrorBody, Version};
 use bytes::Bytes;
 use protocol::WriteOutcome;
 use protocol::{ErrorCause, PLAINTEXT_REJECTION};
-use reqwest::header::{ACCEPT, CONTENT_TYPE, DATE, HeaderMap, HeaderValue, IF_MATCH};
+use reqwest::header::{ACCEPT, CONTENT_TYPE, DATE, ETAG, HeaderMap, HeaderValue, IF_MATCH};
 use reqwest::tls::TlsInfo;
 use reqwest::{Method, Request, StatusCode, Url};
 use serde::Serialize;
@@ -51,6 +51,8 @@ pub struct Call {
     /// The expected offset of the partition's last record. The broker rejects the write if the
     /// offset differs.
     expected_last_offset: Option<i64>,
+    /// The state that the key of a write must have.
+    condition: Condition,
     /// The broker to try first.
     preferred_broker: Option<String>,
     /// The key that partitions use to deduplicate the records of this request.
@@ -84,6 +86,7 @@ impl Call {
             accept: "application/json",
             body: Bytes::new(),
             expected_last_offset: None,
+            condition: Condition::Always,
             preferred_broker: None,
             idempotency_key: None,
             timeout_forwarding: TimeoutForwarding::Disabled,
@@ -152,6 +155,19 @@ impl Call {
         self
     }
 
+    /// Makes a write to a key conditional. A failed condition is then returned as a response rather
+    /// than an error, because its headers have the key's current version.
+    pub(super) fn only_if(mut self, condition: Condition) -> Self {
+        self.condition = condition;
+        self
+    }
+
+    /// Returns whether a response with this status is the result of the call rather than an error.
+    pub(super) fn expects(&self, status: StatusCode) -> bool {
+        status.is_success()
+            || (status == StatusCode::PRECONDITION_FAILED && self.condition != Condition::Always)
+    }
+
     /// Sends the request to this broker before trying any other.
     pub fn prefer_broker(mut self, broker: Option<String>) -> Self {
         self.preferred_broker = broker;
@@ -203,6 +219,9 @@ impl Call {
         if let Some(offset) = self.expected_last_offset {
             let tag = HeaderValue::from_str(&format!("\"{offset}\""));
             headers.insert(IF_MATCH, tag.expect("a quoted number"));
+        }
+        if let Some((name, value)) = self.condition.header() {
+            headers.insert(name, value);
         }
         if let Some(key) = &self.idempotency_key {
             let key = HeaderValue::from_str(key).expect("visible ASCII");
@@ -332,6 +351,12 @@ impl CallResponse {
     pub fn header_u64(&self, name: &'static str) -> Result<u64, Error> {
         let number = self.headers.get(name).and_then(|value| value.to_str().ok()?.parse().ok());
         number.ok_or_else(|| Error::Unreadable(format!("header {name} is missing or not a number")))
+    }
+
+    /// Returns the version of a key from the `ETag` header.
+    pub(super) fn version(&self) -> Result<Version, Error> {
+        let version = self.headers.get(ETAG).and_then(|value| value.to_str().ok()?.parse().ok());
+        version.ok_or_else(|| Error::Unreadable("header etag is missing or invalid".to_owned()))
     }
 
     /// Returns the id of the topic that was read, if the response names it.

@@ -329,6 +329,12 @@ impl Error {
             .any(|kind| self.code() == Some(kind.row().code))
     }
 
+    /// Returns whether a write or a transaction was refused because the condition on a key did
+    /// not hold.
+    pub fn is_version_mismatch(&self) -> bool {
+        self.code() == Some(ErrorKind::VersionMismatch.row().code)
+    }
+
     /// Returns the range of readable offsets if the requested offset was out of range.
     pub fn range(&self) -> Option<Range<u64>> {
         match self {

@@ -1,8 +1,8 @@
 //! The JSON forms of a record: the one that brokers return, and the one that they accept.
 
-use crate::Error;
 use crate::consumer::Record;
 use crate::producer::NewRecord;
+use crate::{Condition, Error};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -84,6 +84,10 @@ pub(crate) struct NewJsonRecord {
     value_encoding: Option<&'static str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     headers: Vec<NewJsonHeader>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    if_match: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    if_none_match: Option<&'static str>,
 }
 
 #[derive(Debug, Serialize)]
@@ -112,7 +116,24 @@ impl NewJsonRecord {
             value,
             value_encoding,
             headers: headers.collect(),
+            if_match: None,
+            if_none_match: None,
         }
+    }
+
+    /// Adds a condition, which only a transaction accepts in a record.
+    pub(crate) fn only_if(self, condition: Condition) -> Self {
+        match condition {
+            Condition::Always => self,
+            Condition::Version(version) => Self { if_match: Some(version.to_string()), ..self },
+            Condition::Absent => Self { if_none_match: Some("*"), ..self },
+            Condition::Present => Self { if_match: Some("*".to_owned()), ..self },
+        }
+    }
+
+    /// Removes the topic and the partition, for a request whose URL names them.
+    pub(crate) fn without_destination(self) -> Self {
+        Self { topic: None, partition: None, ..self }
     }
 }
 

@@ -36,6 +36,7 @@
 //!   Producer   writes records, with batching, ordering, retries and deduplication
 //!   Consumer   reads records from manually assigned partitions, or as a member of a group
 //!   Client     a method for each API call; uses any broker, and fails over when one is down
+//!     ├── keys         reads, follows and conditionally writes the records of one key
 //!     ├── queue        manages work queues, and runs their workers
 //!     ├── transaction  writes records to several topics and commits offsets, atomically
 //!     ├── call         one request, and whether it can be retried if its response is lost
@@ -53,6 +54,7 @@ mod address;
 mod bootstrap;
 mod brokers;
 mod call;
+mod condition;
 mod connect_error;
 pub mod consumer;
 mod copies;
@@ -64,6 +66,7 @@ mod guard;
 mod identity;
 mod json_record;
 mod keyed_retry;
+mod keys;
 mod leaders;
 mod line_stream;
 mod pending;
@@ -80,11 +83,13 @@ mod users;
 pub use address::address;
 pub use brokers::{BalanceReport, Handshake, MovePlan, MoveTo};
 pub use call::{Call, CallKind, CallResponse};
+pub use condition::{Condition, Version};
 pub use connect_error::ConnectError;
 pub use consumer::Consumer;
 pub use error::{Error, ErrorBody, NoResponse, NoResponseCause};
 pub use group_admin::{Reset, ResetTo};
 pub use groups::{Commit, Committed, Committer, Heartbeat, Joined, MemberAssignment, NewMember};
+pub use keys::{Follow, HistoryOrder, HistoryPage, Key, KeyRecord, KeyWriteError, Written};
 pub use pending::{PendingCall, PendingCalls};
 pub use producer::Producer;
 pub use protocol::api::Isolation;
@@ -438,7 +443,7 @@ impl Client {
                 Err(Error::Lost(NoResponse::timed_out(format!("{broker} did not respond in time"))))
             }
             Ok(Err(error)) => Err(error),
-            Ok(Ok(response)) if response.status().is_success() => Ok(response),
+            Ok(Ok(response)) if call.expects(response.status()) => Ok(response),
             Ok(Ok(response)) => Err(response.to_error(broker, call)),
         }
     }

@@ -7,7 +7,7 @@ use crate::call::random_key;
 use crate::groups::BoundCommit;
 use crate::json_record::NewJsonRecord;
 use crate::producer::NewRecord;
-use crate::{Call, Client, Commit, Committer, Consumer, Error};
+use crate::{Call, Client, Commit, Committer, Condition, Consumer, Error};
 use protocol::TopicPartition;
 use protocol::api::TransactionReceipt;
 use reqwest::Method;
@@ -97,7 +97,15 @@ impl TransactionBuilder {
     /// Adds a record. The records of a partition are appended in the order in which they were
     /// added.
     pub fn push(&mut self, record: &NewRecord<'_>) -> &mut Self {
-        self.records.push(NewJsonRecord::new(record));
+        self.push_if(record, Condition::Always)
+    }
+
+    /// Adds a record, and commits the transaction only if the condition holds for the record's key
+    /// before the transaction. Otherwise the commit fails with [`Error::is_version_mismatch`].
+    ///
+    /// A transaction has at most 100 conditions.
+    pub fn push_if(&mut self, record: &NewRecord<'_>, condition: Condition) -> &mut Self {
+        self.records.push(NewJsonRecord::new(record).only_if(condition));
         self
     }
 
