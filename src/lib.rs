@@ -11,6 +11,7 @@
 //!   produce      sends input lines as records, in order within each partition
 //!   consume      prints records without gaps or duplicates, optionally as a group member
 //!   search       prints the records that match conditions, which the brokers evaluate
+//!   key          get, history, put, delete, follow
 //!   group        list, describe, reset, delete
 //!   queue        create, alter, list, describe, delete, receive, ack, release, reject, extend,
 //!                redrive, reset
@@ -142,6 +143,9 @@ enum Command {
     Consume(commands::consume::ConsumeArgs),
     /// Print the records of a topic that match a text, key, header or JSON field
     Search(commands::search::SearchArgs),
+    /// Read, write and follow the records of one key
+    #[command(subcommand, alias = "keys")]
+    Key(commands::key::KeyCommand),
     /// List, describe, reset and delete consumer groups
     #[command(subcommand, aliases = ["groups", "consumer-groups"])]
     Group(commands::group::GroupCommand),
@@ -289,6 +293,9 @@ async fn run(command: Command, client: &Client, output: &mut Output) -> Result<E
         Command::Produce(args) => Box::pin(commands::produce::run(*args, client, output)).await,
         Command::Consume(args) => Box::pin(commands::consume::run(args, client, output)).await,
         Command::Search(args) => or_interrupt(commands::search::run(args, client, output)).await,
+        Command::Key(command) => {
+            or_interrupt(Box::pin(commands::key::run(command, client, output))).await
+        }
         Command::Group(command) => {
             or_interrupt(commands::group::run(command, client, output)).await
         }

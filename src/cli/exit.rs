@@ -12,7 +12,7 @@ pub enum Exit {
     Failed,
     /// The command line is invalid.
     Usage,
-    /// The topic, partition, group, schema or file does not exist.
+    /// The topic, partition, key, group, schema or file does not exist.
     NotFound,
     /// The resource already exists, or a precondition failed.
     Conflict,
@@ -37,7 +37,7 @@ Exit codes:
     0  done
     1  failed; search: no record matched; mirror verify: a difference
     2  invalid usage; search, mirror verify: also any other failure
-    3  no such topic, partition, group, schema or file
+    3  no such topic, partition, key, group, schema or file
     5  already exists, or a precondition failed; schema: the registry refuses it
     6  no broker or leader available, a timeout, or an unknown outcome
     7  the cluster is not healthy

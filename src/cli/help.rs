@@ -13,7 +13,17 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Startup commands", &["tour", "demo", "dev", "chaos", "server"]),
     (
         "Data commands",
-        &["topic", "produce", "consume", "search", "group", "queue", "transaction", "schema"],
+        &[
+            "topic",
+            "produce",
+            "consume",
+            "search",
+            "key",
+            "group",
+            "queue",
+            "transaction",
+            "schema",
+        ],
     ),
     ("Cluster commands", &["cluster", "broker", "partition", "config"]),
     ("Security commands", &["security", "user", "token", "acl", "quota"]),

@@ -61,6 +61,11 @@ const BY_KIND: &[(&[ErrorKind], Hint)] = &[
          alter` or `ottla topic trim`",
         ),
     ),
+    (&[ErrorKind::SplitKey], (Flags::None, "choose one of the key's partitions with --partition")),
+    (
+        &[ErrorKind::UndecidedKey],
+        (Flags::None, "`ottla transaction list --state open` shows the open transactions"),
+    ),
     (
         &[ErrorKind::Unauthenticated],
         (

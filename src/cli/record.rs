@@ -9,6 +9,7 @@
 //! | `timestamp` | ms since 1970 | ms since 1970 or RFC 3339; defaults to the current time |
 //! | `partition` | the record's partition | used for records without a key; see `ottla produce --help` |
 //! | `topic`, `offset` | the record's topic and offset | ignored |
+//! | `version` | the key's version, only from `ottla key get` | ignored |
 //!
 //! The input may also have the fields that `decode` and queues add, or be the output of `kcat -J`.
 
@@ -19,6 +20,7 @@ pub(crate) mod rpk;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use client::consumer::Record;
+use client::{KeyRecord, Version};
 use protocol::batch::RecordRef;
 use protocol::{PartitionId, TopicName, canonical, timestamp};
 use serde::Deserialize;
@@ -44,6 +46,10 @@ pub(crate) trait PrintableRecord {
     fn value(&self) -> Option<&[u8]>;
     /// Returns the headers of the record, in order.
     fn headers(&self) -> impl Iterator<Item = (Cow<'_, str>, Option<&[u8]>)>;
+    /// Returns the version of the record's key, if the record was read as its newest.
+    fn version(&self) -> Option<&Version> {
+        None
+    }
 }
 
 /// A record borrowed from a batch, with its topic and partition.
@@ -116,6 +122,40 @@ impl PrintableRecord for Record {
     }
 }
 
+impl PrintableRecord for KeyRecord {
+    fn topic(&self) -> &TopicName {
+        self.record.topic()
+    }
+
+    fn partition(&self) -> PartitionId {
+        self.record.partition()
+    }
+
+    fn offset(&self) -> i64 {
+        self.record.offset()
+    }
+
+    fn timestamp(&self) -> i64 {
+        self.record.timestamp
+    }
+
+    fn key(&self) -> Option<&[u8]> {
+        self.record.key()
+    }
+
+    fn value(&self) -> Option<&[u8]> {
+        self.record.value()
+    }
+
+    fn headers(&self) -> impl Iterator<Item = (Cow<'_, str>, Option<&[u8]>)> {
+        self.record.headers()
+    }
+
+    fn version(&self) -> Option<&Version> {
+        Some(&self.version)
+    }
+}
+
 /// A wrapper that serializes a record as a JSON object.
 pub(crate) struct RecordAsJson<'a, R>(pub(crate) &'a R);
 
@@ -132,6 +172,9 @@ impl<R: PrintableRecord> Serialize for RecordAsJson<'_, R> {
         let headers = record.headers();
         let headers: Vec<_> = headers.map(|(name, value)| Header { name, value }).collect();
         object.serialize_entry("headers", &headers)?;
+        if let Some(version) = record.version() {
+            object.serialize_entry("version", version)?;
+        }
         object.end()
     }
 }
@@ -218,6 +261,8 @@ struct JsonInputLine<'a> {
     _topic: Option<IgnoredAny>,
     #[serde(default, rename = "offset")]
     _offset: Option<IgnoredAny>,
+    #[serde(default, rename = "version")]
+    _version: Option<IgnoredAny>,
     #[serde(default, rename = "receipt")]
     _receipt: Option<IgnoredAny>,
     #[serde(default, rename = "delivery_count")]

@@ -24,6 +24,7 @@ pub(crate) mod guard;
 pub(crate) mod held_back;
 pub(crate) mod inspect;
 pub(crate) mod kernel;
+pub(crate) mod key;
 pub(crate) mod log;
 pub(crate) mod mirror;
 pub(crate) mod moves;

@@ -1,5 +1,5 @@
-//! Turns records into output. `ottla consume`, with or without a group, and `ottla search` print
-//! through this module.
+//! Turns records into output. `ottla consume`, with or without a group, `ottla search` and
+//! `ottla key` print through this module.
 
 use super::decode::{DecodedRecord, Decoder};
 use super::template::OutputTemplate;
@@ -67,6 +67,14 @@ impl RecordPrinter {
             );
         }
         Ok(Self { format, decoder: args.decode.then(|| Decoder::new(client)) })
+    }
+
+    /// Returns whether records are printed as text or as JSON.
+    pub(crate) fn format(&self) -> Format {
+        match self.format {
+            RecordFormat::Json => Format::Json,
+            RecordFormat::Text(_) => Format::Text,
+        }
     }
 
     /// Writes one record to the output buffer.

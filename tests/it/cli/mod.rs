@@ -12,6 +12,7 @@ pub mod dev;
 pub mod files;
 pub mod groups;
 mod held_back;
+mod keys;
 pub mod log;
 pub mod queues;
 pub mod records;

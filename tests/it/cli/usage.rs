@@ -70,6 +70,8 @@ fn an_unreachable_server_causes_exit_code_6_with_a_hint() {
         &["consume", "t"],
         &["consume", "t", "-g", "g"],
         &["produce", "t", "/dev/null"],
+        &["key", "put", "t", "k", "v"],
+        &["key", "follow", "t", "k"],
     ] {
         let output = run_without_cluster(&[args, &["--server", UNREACHABLE]].concat());
         assert_eq!(output.status.code(), Some(6), "{args:?}");
