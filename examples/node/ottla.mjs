@@ -27,8 +27,12 @@ const LEAVE_MS = 5000
 // Ottla remembers an Idempotency-Key for ten minutes, so a later retry could be stored twice.
 const KEYED_RETRY_MS_MAX = 9 * 60_000
 const REASON_BYTES = 256
+const HISTORY_PAGE_RECORDS = 1000
 const UNKNOWN_TOPIC = 40401
+const UNKNOWN_KEY = 40411
 const FENCED = 40906
+// The condition on a partition, or on a key, does not hold.
+const MISMATCH = [41201, 41202]
 /** Retention removed unread records. A group loop throws this once, and continues when called again. */
 export const RECORDS_MISSED = 41601
 // The session expired, the group rebalanced, or a partition moved.
@@ -41,11 +45,16 @@ const debug = debuglog('ottla')
  * @typedef {{ name: string, value: string | null, encoding?: string }} Header
  * @typedef {{ topic?: string, partition?: number, key?: unknown, value?: unknown,
  *   headers?: Record<string, string> | Header[], timestamp?: number | string,
- *   deliver_at?: number | string }} NewRecord
- *   A key or value is text, a Uint8Array or any JSON value. Only a transaction uses `topic`.
+ *   deliver_at?: number | string, if_match?: string | null }} NewRecord
+ *   A key or value is text, a Uint8Array or any JSON value. Only a transaction uses `topic` and
+ *   `if_match`, which is the `ifMatch` of WriteOptions.
  * @typedef {{ topic: string, partition: number, offset: number, timestamp: number, key: any,
  *   value: any, headers?: Header[], delivery_count?: number }} Received
  *   A key or value is text, a Buffer if it is not UTF-8, or null.
+ * @typedef {string | Uint8Array} Key
+ * @typedef {{ ifMatch?: string | null, partition?: number }} WriteOptions
+ *   `ifMatch` is a version, '*' if the key must have a value, or null if it must have none. An
+ *   explicit undefined counts as null, so that `ifMatch: record?.version` is always a condition.
  * @typedef {{ signal?: AbortSignal, instanceId?: string, sessionTimeoutMs?: number,
  *   autoOffsetReset?: 'earliest' | 'latest' | 'none', maxRecords?: number }} GroupOptions
  * @typedef {{ token?: string | (() => string | Promise<string>), login?: [string, string],
@@ -68,6 +77,13 @@ export class OttlaError extends Error {
     this.retriable = retriable
     this.code = code
   }
+}
+
+/** A write's condition does not hold. */
+export class VersionMismatch extends OttlaError {
+  name = 'VersionMismatch'
+  /** The current version, if Ottla gave it. @type {string | null} */
+  version = null
 }
 
 /** Thrown by a queue handler for a job that must not be delivered again. */
@@ -100,6 +116,99 @@ export class Client {
    * @param {NewRecord[]} records @param {object} [fields] */
   async transact(records, fields) {
     await this.#write('/v1/transactions', { records: records.map(encode), ...fields })
+  }
+
+  /** Returns the key's newest record with its `version`, or null if the key has no value.
+   * @param {string} topic @param {Key} key
+   * @param {{ partition?: number, read?: 'linearizable' | 'leader' }} options
+   * @returns {Promise<Received & { version: string } | null>} */
+  async get(topic, key, { partition, read } = {}) {
+    try {
+      const { body, version } = await this.#call('GET', keyUrl(topic, key, '', { partition, read }))
+      return { ...decode(body), topic, version }
+    } catch (error) {
+      if (error instanceof OttlaError && error.code === UNKNOWN_KEY) return null
+      throw error
+    }
+  }
+
+  /** Returns all records of the key, or only the `last` ones, oldest first and with tombstones.
+   * `complete` is false if the log may have lost some.
+   * @param {string} topic @param {Key} key @param {{ last?: number, partition?: number }} options
+   * @returns {Promise<{ records: Received[], version: string | null, complete: boolean }>} */
+  async history(topic, key, { last = Infinity, partition } = {}) {
+    const records = []
+    let version = null
+    let complete = true
+    let from
+    do {
+      const count = Math.min(HISTORY_PAGE_RECORDS, last - records.length)
+      // Newest first, the read ends even if the key is written faster than it is read.
+      const page = await this.request('GET', keyUrl(topic, key, '/records', { order: 'newest', max_records: count, from, partition }))
+      // The version of a later page can belong to a record that is not returned.
+      if (from === undefined) version = page.version
+      complete &&= page.complete
+      for (const fields of page.records) records.push({ ...decode(fields), topic })
+      from = page.next
+    } while (from !== null && records.length < last)
+    return { records: records.reverse(), version, complete }
+  }
+
+  /** Gives the key a value, and returns its new version.
+   * @param {string} topic @param {Key} key @param {unknown} value @param {WriteOptions} [options] */
+  async put(topic, key, value, options) {
+    if (value === undefined) throw new TypeError('put needs a value')
+    return this.append(topic, key, [{ value }], options)
+  }
+
+  /** Appends a tombstone to the key, and returns its new version.
+   * @param {string} topic @param {Key} key @param {WriteOptions} options */
+  async delete(topic, key, options = {}) {
+    const url = keyUrl(topic, key, '', { partition: options.partition })
+    return (await this.#write(url, undefined, 'DELETE', conditionOf(options))).version
+  }
+
+  /** Appends all the records to the key or none, and returns its new version.
+   * @param {string} topic @param {Key} key @param {NewRecord[]} records @param {WriteOptions} options */
+  async append(topic, key, records, options = {}) {
+    const url = keyUrl(topic, key, '/records', { partition: options.partition })
+    return (await this.#write(url, { records: records.map(encode) }, 'POST', conditionOf(options))).version
+  }
+
+  /** Appends only if the partition's last offset is `ifMatch`, and returns the new last offset.
+   * @param {string} topic @param {number} partition @param {NewRecord[]} records
+   * @param {{ ifMatch: number | string, topicId?: string }} options @returns {Promise<number>} */
+  async appendToPartition(topic, partition, records, { ifMatch, topicId }) {
+    const url = topicUrl(topic, `partitions/${partition}/records`, { topic_id: topicId })
+    const { body } = await this.#write(url, { records: records.map(encode) }, 'POST', conditionOf({ ifMatch: String(ifMatch) }))
+    return body.offsets.at(-1).offset
+  }
+
+  /** Yields each record of the key once, or of all keys that start with it, and waits for more.
+   * @param {string} topic @param {Key} key
+   * @param {{ prefix?: boolean, offset?: number | string, lastEventId?: string, signal?: AbortSignal }} options
+   * @returns {AsyncGenerator<Received & { event_id: string }>} */
+  async *follow(topic, key, { prefix = false, offset = 'earliest', lastEventId, signal } = {}) {
+    const url = topicUrl(topic, 'records', { [prefix ? 'key_prefix' : 'key']: base64url(key), key_encoding: 'base64', offset })
+    let retry
+    while (!signal?.aborted) {
+      const node = this.#current
+      try {
+        for await (const { id, event, data } of this.#events(this.#nodes[node], url, lastEventId, signal)) {
+          if (signal?.aborted) return
+          // Every connection starts by repeating its position, which is no progress.
+          if (id === undefined || id !== lastEventId) retry = undefined
+          lastEventId = id ?? lastEventId
+          // An event without data is a heartbeat, or has passed the records of other keys.
+          if (data && !event) yield { ...decode(JSON.parse(data)), topic, event_id: id }
+        }
+      } catch (error) {
+        if (!(error instanceof OttlaError)) throw error
+        if (signal?.aborted) return
+        retry ??= this.#retrier(`GET ${url}`, this.#options.retryMs)
+        await retry(node, error)
+      }
+    }
   }
 
   /** Calls `handle` at least once for each record. An exception from it ends the loop.
@@ -151,31 +260,54 @@ export class Client {
   /** Returns the JSON response. The request must be safe to repeat, or have a unique `key`.
    * @param {string} method @param {string} path @param {object | string} [body]
    * @param {{ key?: string, retryMs?: number }} options @returns {Promise<any>} */
-  async request(method, path, body, { key, retryMs = this.#options.retryMs } = {}) {
+  async request(method, path, body, { key, retryMs } = {}) {
+    return (await this.#call(method, path, body, key ? { 'Idempotency-Key': key } : {}, retryMs)).body
+  }
+
+  /** Returns the JSON response, and the version in its ETag.
+   * @param {string} method @param {string} path @param {object | string} [body]
+   * @param {Record<string, string>} headers */
+  async #call(method, path, body, headers = {}, retryMs = this.#options.retryMs) {
     const data = body && typeof body === 'object' ? JSON.stringify(body) : (body ?? '')
-    const deadline = performance.now() + (key ? Math.min(retryMs, KEYED_RETRY_MS_MAX) : retryMs)
+    const retry = this.#retrier(`${method} ${path}`, headers['Idempotency-Key'] ? Math.min(retryMs, KEYED_RETRY_MS_MAX) : retryMs)
     let mayHaveAppended = false
-    for (let backoff = 50; ; backoff = Math.min(2 * backoff, 1000)) {
+    for (;;) {
       const node = this.#current
       try {
-        return await this.#attempt(this.#nodes[node], method, path, data, key)
+        const { response, chunks } = await this.#send(this.#nodes[node], method, path, data, headers)
+        // A proxy that compresses the response marks its ETag as weak.
+        const version = response.headers.etag?.replace(/^(W\/)?"|"$/g, '') ?? ''
+        return { body: bodyOf(response, await text(chunks)), version }
       } catch (error) {
         if (!(error instanceof OttlaError)) throw error
         // An earlier attempt may have succeeded although this one was refused.
         if (mayHaveAppended) error.outcome = 'unknown'
         mayHaveAppended = error.outcome !== 'not_appended'
-        if (error.retriable) this.#current = (node + 1) % this.#nodes.length
-        const pause = Math.max(error.retryAfterMs, (backoff * (1 + Math.random())) / 2)
-        if (!error.retriable || performance.now() + pause > deadline) throw error
-        debug('retrying %s %s: %s', method, path, error.message)
-        await sleep(pause)
+        await retry(node, error)
       }
     }
   }
 
-  /** @param {string} path @param {object | string} body */
-  async #write(path, body) {
-    await this.request('POST', `${path}?timeout_ms=${SERVER_TIMEOUT_MS}`, body, { key: randomUUID() })
+  /** Returns a function that prepares the attempt after a node's error, or throws the error.
+   * @param {string} name @param {number} retryMs
+   * @returns {(node: number, error: OttlaError) => Promise<void>} */
+  #retrier(name, retryMs) {
+    const deadline = performance.now() + retryMs
+    let backoff = 50
+    return async (node, error) => {
+      if (error.retriable) this.#current = (node + 1) % this.#nodes.length
+      const pause = Math.max(error.retryAfterMs, (backoff * (1 + Math.random())) / 2)
+      if (!error.retriable || performance.now() + pause > deadline) throw error
+      debug('retrying %s: %s', name, error.message)
+      await sleep(pause)
+      backoff = Math.min(2 * backoff, 1000)
+    }
+  }
+
+  /** @param {string} url @param {object | string} [body] */
+  #write(url, body, method = 'POST', headers = {}) {
+    const timeout = `${url.includes('?') ? '&' : '?'}timeout_ms=${SERVER_TIMEOUT_MS}`
+    return this.#call(method, url + timeout, body, { ...headers, 'Idempotency-Key': randomUUID() })
   }
 
   /** @param {string} group @param {string[]} topics @param {GroupOptions} options
@@ -238,33 +370,58 @@ export class Client {
     }
   }
 
-  /** @param {URL} node @param {string} method @param {string} path @param {string} data
-   * @param {string} [key] */
-  async #attempt(node, method, path, data, key) {
+  /** Yields the fields of each server-sent event. The end of the stream throws an error.
+   * @param {URL} node @param {string} url @param {string} [lastEventId] @param {AbortSignal} [signal]
+   * @returns {AsyncGenerator<Record<string, string>>} */
+  async *#events(node, url, lastEventId, signal) {
+    const headers = { Accept: 'text/event-stream', ...(lastEventId && { 'Last-Event-ID': lastEventId }) }
+    const { response, chunks } = await this.#send(node, 'GET', url, '', headers, signal)
+    if (response.statusCode !== 200) bodyOf(response, await text(chunks))
+    /** @type {Record<string, string>} */
+    let fields = {}
+    for await (const line of linesOf(chunks)) {
+      if (line) {
+        const [name] = line.split(':', 1)
+        fields[name] = line.slice(name.length + 1).replace(/^ /, '')
+        continue
+      }
+      if (fields.event === 'error') throw failure(500, parse(fields.data))
+      if (fields.event === 'end') break
+      yield fields
+      fields = {}
+    }
+    throw new OttlaError(`${node.host}: the stream has ended`, 'not_appended', true)
+  }
+
+  /** Sends a request, and returns the response with the text of its body as it arrives.
+   * @param {URL} node @param {string} method @param {string} path @param {string} data
+   * @param {object} extraHeaders @param {AbortSignal} [signal] */
+  async #send(node, method, path, data, extraHeaders, signal) {
     const { token, login, tls } = this.#options
     /** @type {http.OutgoingHttpHeaders} */
-    const headers = { Accept: 'application/json', 'Content-Type': 'application/json', 'Content-Length': Buffer.byteLength(data) }
-    if (key) headers['Idempotency-Key'] = key
+    const headers = { Accept: 'application/json', 'Content-Type': 'application/json', 'Content-Length': Buffer.byteLength(data), ...extraHeaders }
     if (token) headers.Authorization = `Bearer ${typeof token === 'function' ? await token() : token}`
-    const options = { ...tls, method, path, headers, auth: login?.join(':'), timeout: SILENCE_MS }
+    const options = { ...tls, method, path, headers, auth: login?.join(':'), timeout: SILENCE_MS, signal }
     const request = (node.protocol === 'https:' ? https : http).request(node, options)
     request.on('timeout', () => request.destroy(new Error('timed out')))
-    /** @type {http.IncomingMessage} */
-    let response
-    let body
-    try {
-      response = await new Promise((resolve, reject) => request.on('response', resolve).on('error', reject).end(data))
-      body = parse(await text(response))
-    } catch (error) {
+    /** @param {unknown} error @returns {never} */
+    const fail = error => {
       const { message, code } = /** @type {NodeJS.ErrnoException} */ (error)
       const isUntrusted = request.socket instanceof TLSSocket && Boolean(request.socket.authorizationError)
       const isUnsent = code === 'ECONNREFUSED' || code === 'ENOTFOUND' || isUntrusted
       throw new OttlaError(`${node.host}: ${message || code}`, isUnsent ? 'not_appended' : 'unknown', !isUntrusted)
     }
-    const error = failure(response.statusCode ?? 0, body)
-    if (!error) return body
-    error.retryAfterMs = 1000 * Number(response.headers['retry-after']) || 0
-    throw error
+    /** @type {http.IncomingMessage} */
+    const response = await new Promise((resolve, reject) => request.on('response', resolve).on('error', reject).end(data)).catch(fail)
+    /** @returns {AsyncGenerator<string>} */
+    async function* chunks() {
+      try {
+        yield* response.setEncoding('utf8')
+      } catch (error) {
+        fail(error)
+      }
+    }
+    return { response, chunks: chunks() }
   }
 }
 
@@ -285,7 +442,7 @@ export class Producer {
   #batchBytes
   #warn
 
-  /** @param {(body: string) => Promise<void>} write @param {number} batchBytes
+  /** @param {(body: string) => Promise<unknown>} write @param {number} batchBytes
    * @param {(message: string) => void} warn */
   constructor(write, batchBytes, warn) {
     this.#write = write
@@ -332,6 +489,57 @@ export class Producer {
   }
 }
 
+/** @param {string} topic @param {string} resource @param {Record<string, unknown>} query */
+function topicUrl(topic, resource, query) {
+  const given = Object.entries(query).filter(([, value]) => value !== undefined)
+  const parameters = new URLSearchParams(given.map(([name, value]) => [name, String(value)]))
+  return `/v1/topics/${encodeURIComponent(topic)}/${resource}${parameters.size ? '?' : ''}${parameters}`
+}
+
+/** @param {string} topic @param {Key} key @param {string} suffix @param {Record<string, unknown>} query */
+function keyUrl(topic, key, suffix, query) {
+  return topicUrl(topic, `keys/${base64url(key)}${suffix}`, { key_encoding: 'base64', ...query })
+}
+
+/** Returns a key in a form that proxies leave alone. They rewrite "/", "%", "." and "..".
+ * @param {Key} key */
+function base64url(key) {
+  if (typeof key !== 'string' && !(key instanceof Uint8Array)) throw new TypeError('a key must be text or a Uint8Array')
+  return Buffer.from(key).toString('base64url') || '='
+}
+
+/** @param {WriteOptions} options */
+function conditionOf(options) {
+  // A misspelt condition must not make the write unconditional.
+  const unknown = Object.keys(options).filter(name => name !== 'ifMatch' && name !== 'partition')
+  if (unknown.length) throw new TypeError(`unknown options: ${unknown}`)
+  if (!('ifMatch' in options)) return {}
+  const version = options.ifMatch ?? null
+  return version === null ? { 'If-None-Match': '*' } : { 'If-Match': version === '*' ? '*' : `"${version}"` }
+}
+
+/** Yields the complete lines. node:readline would also split at U+2028, which JSON can contain.
+ * @param {AsyncIterable<string>} chunks */
+async function* linesOf(chunks) {
+  let rest = ''
+  for await (const chunk of chunks) {
+    const lines = chunk.split('\n')
+    lines[0] = rest + lines[0]
+    rest = lines.pop() ?? ''
+    yield* lines
+  }
+}
+
+/** Returns the JSON of a response, or throws its error.
+ * @param {http.IncomingMessage} response @param {string} content */
+function bodyOf(response, content) {
+  const body = parse(content)
+  const error = failure(response.statusCode ?? 0, body)
+  if (!error) return body
+  error.retryAfterMs = 1000 * Number(response.headers['retry-after']) || 0
+  throw error
+}
+
 /** Returns the error in a response, which some responses with a 2xx status have too.
  * @param {number} status @param {any} body */
 function failure(status, body) {
@@ -340,7 +548,9 @@ function failure(status, body) {
   const outcome = body?.outcome ?? (status >= 400 && status < 500 ? 'not_appended' : 'unknown')
   // A response without Ottla's fields comes from a proxy, or was cut short.
   const retriable = body?.retriable ?? (status < 300 || status === 408 || status === 429 || status >= 500)
-  const error = new OttlaError(body?.message ?? `unexpected response with status ${status}`, outcome, retriable, body?.error_code)
+  const Type = MISMATCH.includes(body?.error_code) ? VersionMismatch : OttlaError
+  const error = new Type(body?.message ?? `unexpected response with status ${status}`, outcome, retriable, body?.error_code)
+  if (error instanceof VersionMismatch) error.version = body.version ?? ('high_watermark' in body ? String(body.high_watermark - 1) : null)
   error.results = body?.offsets ?? []
   if (error.results.some(entry => !entry.outcome) && !error.results.some(entry => entry.outcome === 'unknown')) error.outcome = 'partial'
   return error
@@ -367,6 +577,9 @@ function encode(record) {
   if (typeof record !== 'object' || !record) throw new TypeError('a record must be an object such as { key, value }')
   /** @type {Record<string, unknown>} */
   const fields = { ...record }
+  // A misspelt condition must not make the transaction unconditional.
+  if ('ifMatch' in fields) throw new TypeError('the condition of a record is named if_match')
+  if ('if_match' in fields && (fields.if_match ?? null) === null) Object.assign(fields, { if_match: undefined, if_none_match: '*' })
   for (const name of ['key', 'value']) {
     const data = fields[name]
     if (!(data instanceof Uint8Array)) continue

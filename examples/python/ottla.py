@@ -13,15 +13,15 @@ import logging
 import random
 import ssl
 import time
-from base64 import b64decode, b64encode
+from base64 import b64decode, b64encode, urlsafe_b64encode
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from contextlib import closing, contextmanager, suppress
+from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from threading import Condition, Event, Thread
 from typing import Any, Literal, NotRequired, Self, TypedDict, Unpack
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote, urlencode, urlsplit
 from uuid import uuid4
 
 # A request with an Idempotency-Key must fit in the topic's max.message.bytes, 1 MiB by default.
@@ -33,8 +33,12 @@ LEAVE_SECONDS = 5
 # Ottla remembers an Idempotency-Key for ten minutes, so a later retry could be stored twice.
 KEYED_RETRY_SECONDS_MAX = 9 * 60
 REASON_BYTES = 256
+HISTORY_PAGE_RECORDS = 1000
 UNKNOWN_TOPIC = 40401
+UNKNOWN_KEY = 40411
 FENCED = 40906
+# The condition on a partition, or on a key, does not hold.
+MISMATCH = {41201, 41202}
 # Retention removed unread records. A group loop raises this once, and continues when called again.
 RECORDS_MISSED = 41601
 # The session expired, the group rebalanced, or a partition moved.
@@ -54,6 +58,7 @@ class NewRecord(TypedDict, total=False):
     headers: Mapping[str, str] | Sequence[Mapping[str, str | None]]
     timestamp: int | str
     deliver_at: int | str
+    if_match: str | None  # Only in a transaction; see WriteOptions.
 
 
 class Record(TypedDict):
@@ -67,6 +72,23 @@ class Record(TypedDict):
     value: Any
     headers: NotRequired[list[dict[str, str | None]]]
     delivery_count: NotRequired[int]  # Only from a queue.
+    version: NotRequired[str]  # Only from `get`.
+    event_id: NotRequired[str]  # Only from `follow`.
+
+
+class History(TypedDict):
+    """Records of a key, oldest first. `complete` is false if the log may have lost some."""
+
+    records: list[Record]
+    version: str | None
+    complete: bool
+
+
+class WriteOptions(TypedDict, total=False):
+    """`if_match` is a version, "*" if the key must have a value, or None if it must have none."""
+
+    if_match: str | None
+    partition: int
 
 
 class GroupOptions(TypedDict, total=False):
@@ -88,6 +110,12 @@ class OttlaError(Exception):
 
     def __str__(self) -> str:
         return f"{self.args[0]} (outcome: {self.outcome})"
+
+
+class VersionMismatch(OttlaError):
+    """A write's condition does not hold. `version` is the current one, if Ottla gave it."""
+
+    version: str | None = None
 
 
 class Reject(Exception):
@@ -121,6 +149,82 @@ class Client:
     def transact(self, records: Iterable[NewRecord], **fields: object) -> None:
         """Appends all the records or none. `fields` can add a `group` and its `offsets`."""
         self._write("/v1/transactions", {"records": [_encode(record) for record in records], **fields})
+
+    def get(
+        self, topic: str, key: str | bytes, *, partition: int | None = None,
+        read: Literal["linearizable", "leader"] = "linearizable",
+    ) -> Record | None:
+        """Returns the key's newest record with its `version`, or None if the key has no value."""
+        try:
+            fields, version = self._call("GET", _key_url(topic, key, "", partition=partition, read=read))
+        except OttlaError as error:
+            if error.code == UNKNOWN_KEY:
+                return None
+            raise
+        return _decode({**fields, "topic": topic, "version": version})
+
+    def history(self, topic: str, key: str | bytes, *, last: int | None = None, partition: int | None = None) -> History:
+        """Returns all records of the key, or only the `last` ones, with tombstones."""
+        history: History = {"records": [], "version": None, "complete": True}
+        records, cursor = history["records"], None
+        while True:
+            count = HISTORY_PAGE_RECORDS if last is None else min(HISTORY_PAGE_RECORDS, last - len(records))
+            # Newest first, the read ends even if the key is written faster than it is read.
+            query = {"order": "newest", "max_records": count, "from": cursor, "partition": partition}
+            page = self.request("GET", _key_url(topic, key, "/records", **query))
+            if cursor is None:  # The version of a later page can belong to a record that is not returned.
+                history["version"] = page["version"]
+            history["complete"] &= page["complete"]
+            records += (_decode({**fields, "topic": topic}) for fields in page["records"])
+            if (cursor := page["next"]) is None or len(records) == last:
+                records.reverse()
+                return history
+
+    def put(self, topic: str, key: str | bytes, value: object, **options: Unpack[WriteOptions]) -> str:
+        """Gives the key a value, and returns its new version."""
+        return self.append(topic, key, [{"value": value}], **options)
+
+    def delete(self, topic: str, key: str | bytes, **options: Unpack[WriteOptions]) -> str:
+        """Appends a tombstone to the key, and returns its new version."""
+        return self._write_key("DELETE", _key_url(topic, key, "", partition=options.get("partition")), None, options)
+
+    def append(self, topic: str, key: str | bytes, records: Iterable[NewRecord], **options: Unpack[WriteOptions]) -> str:
+        """Appends all the records to the key or none, and returns its new version."""
+        url = _key_url(topic, key, "/records", partition=options.get("partition"))
+        return self._write_key("POST", url, {"records": list(map(_encode, records))}, options)
+
+    def append_to_partition(
+        self, topic: str, partition: int, records: Iterable[NewRecord], *, if_match: int | str, topic_id: str | None = None
+    ) -> int:
+        """Appends only if the partition's last offset is `if_match`, and returns the new last offset."""
+        url = _url(topic, f"partitions/{partition}/records", topic_id=topic_id)
+        response, _ = self._write(url, {"records": list(map(_encode, records))}, headers=_condition(str(if_match)))
+        return int(response["offsets"][-1]["offset"])
+
+    def follow(
+        self, topic: str, key: str | bytes, *, prefix: bool = False, offset: int | str = "earliest",
+        last_event_id: str | None = None, stop: Event | None = None,
+    ) -> Generator[Record]:
+        """Yields each record of the key once, or of all keys that start with it, and waits for more."""
+        query = {"key_prefix" if prefix else "key": _base64url(key), "key_encoding": "base64", "offset": offset}
+        url, retry = _url(topic, "records", **query), None
+        while not (stop and stop.is_set()):
+            node = self._current
+            try:
+                with closing(self._events(node, url, last_event_id)) as events:
+                    for event in events:
+                        if stop and stop.is_set():
+                            return
+                        # Every connection starts by repeating its position, which is no progress.
+                        if "id" not in event or event["id"] != last_event_id:
+                            retry = None
+                        last_event_id = event.get("id", last_event_id)
+                        # An event without data is a heartbeat, or has passed the records of other keys.
+                        if "data" in event and "event" not in event:
+                            yield _decode({**json.loads(event["data"]), "topic": topic, "event_id": last_event_id})
+            except OttlaError as error:
+                retry = retry or self._retrier(f"GET {url}", self._retry_seconds)
+                retry(node, error)
 
     def consume(
         self, group: str, topics: Sequence[str], handle: Callable[[Record], object], **options: Unpack[GroupOptions]
@@ -170,26 +274,7 @@ class Client:
         self, method: str, path: str, body: object = None, *, key: str | None = None, retry_seconds: float | None = None
     ) -> Any:
         """Returns the JSON response. The request must be safe to repeat, or have a unique `key`."""
-        data = body if body is None or isinstance(body, bytes) else _json(body)
-        seconds = self._retry_seconds if retry_seconds is None else retry_seconds
-        deadline = time.monotonic() + (min(seconds, KEYED_RETRY_SECONDS_MAX) if key else seconds)
-        backoff, may_have_appended = 0.05, False
-        while True:
-            node = self._current
-            try:
-                return self._attempt(node, method, path, data, key)
-            except OttlaError as error:
-                if may_have_appended:  # An earlier attempt may have succeeded although this one was refused.
-                    error.outcome = "unknown"
-                may_have_appended = error.outcome != "not_appended"
-                if error.retriable:
-                    self._current = (node + 1) % len(self._nodes)
-                pause = max(error.retry_after, backoff * random.uniform(0.5, 1))
-                if not error.retriable or time.monotonic() + pause > deadline:
-                    raise
-                log.info("retrying %s %s: %s", method, path, error)
-            time.sleep(pause)
-            backoff = min(2 * backoff, 1)
+        return self._call(method, path, body, {"Idempotency-Key": key} if key else {}, retry_seconds)[0]
 
     def close(self) -> None:
         """Closes the idle connections."""
@@ -197,8 +282,51 @@ class Client:
             while idle:
                 idle.pop().close()
 
-    def _write(self, path: str, body: object) -> None:
-        self.request("POST", f"{path}?timeout_ms={SERVER_TIMEOUT_MS}", body, key=str(uuid4()))
+    def _call(
+        self, method: str, path: str, body: object = None, headers: Mapping[str, str] = {}, retry_seconds: float | None = None
+    ) -> tuple[Any, str]:
+        """Returns the JSON response, and the version in its ETag."""
+        data = body if body is None or isinstance(body, bytes) else _json(body)
+        seconds = self._retry_seconds if retry_seconds is None else retry_seconds
+        if "Idempotency-Key" in headers:
+            seconds = min(seconds, KEYED_RETRY_SECONDS_MAX)
+        retry, may_have_appended = self._retrier(f"{method} {path}", seconds), False
+        while True:
+            node = self._current
+            try:
+                return self._attempt(node, method, path, data, headers)
+            except OttlaError as error:
+                if may_have_appended:  # An earlier attempt may have succeeded although this one was refused.
+                    error.outcome = "unknown"
+                may_have_appended = error.outcome != "not_appended"
+                retry(node, error)
+
+    def _retrier(self, name: str, seconds: float) -> Callable[[int, OttlaError], None]:
+        """Returns a function that prepares the attempt after a node's error, or raises the error."""
+        deadline, backoff = time.monotonic() + seconds, 0.05
+
+        def retry(node: int, error: OttlaError) -> None:
+            nonlocal backoff
+            if error.retriable:
+                self._current = (node + 1) % len(self._nodes)
+            pause = max(error.retry_after, backoff * random.uniform(0.5, 1))
+            if not error.retriable or time.monotonic() + pause > deadline:
+                raise error
+            log.info("retrying %s: %s", name, error)
+            time.sleep(pause)
+            backoff = min(2 * backoff, 1)
+
+        return retry
+
+    def _write(self, url: str, body: object, method: str = "POST", headers: Mapping[str, str] = {}) -> tuple[Any, str]:
+        url += f"{'&' if '?' in url else '?'}timeout_ms={SERVER_TIMEOUT_MS}"
+        return self._call(method, url, body, {**headers, "Idempotency-Key": str(uuid4())})
+
+    def _write_key(self, method: str, url: str, body: object, options: WriteOptions) -> str:
+        # A misspelt condition must not make the write unconditional.
+        if unknown := options.keys() - WriteOptions.__optional_keys__:
+            raise TypeError(f"unknown options: {sorted(unknown)}")
+        return self._write(url, body, method, _condition(options["if_match"]) if "if_match" in options else {})[1]
 
     def _run_member(
         self, group: str, topics: Sequence[str], process: Callable[[list[Record], dict[str, object]], None],
@@ -255,10 +383,40 @@ class Client:
         finally:
             done.set()
 
-    def _attempt(self, node: int, method: str, path: str, data: bytes | None, key: str | None) -> Any:
-        headers = {"Accept": "application/json", "Content-Type": "application/json"}
-        if key:
-            headers["Idempotency-Key"] = key
+    def _attempt(self, node: int, method: str, path: str, data: bytes | None, headers: Mapping[str, str]) -> tuple[Any, str]:
+        with self._exchange(node, method, path, data, headers) as response:
+            content = response.read()
+        # A proxy that compresses the response marks its ETag as weak.
+        return _parse(response, content), response.getheader("ETag", "").removeprefix("W/").strip('"')
+
+    def _events(self, node: int, url: str, last_event_id: str | None) -> Generator[dict[str, str]]:
+        """Yields the fields of each server-sent event. The end of the stream raises an error."""
+        headers = {"Accept": "text/event-stream"} | ({"Last-Event-ID": last_event_id} if last_event_id else {})
+        with self._exchange(node, "GET", url, None, headers) as response:
+            if response.status != 200:
+                _parse(response, response.read())
+            event: dict[str, str] = {}
+            for line in response:
+                if not line.endswith(b"\n"):  # The connection broke, possibly inside a character.
+                    break
+                if text := line.decode().rstrip("\r\n"):
+                    name, _, value = text.partition(":")
+                    event[name] = value.removeprefix(" ")
+                elif event.get("event") == "error" and (error := _failure(500, json.loads(event["data"]))):
+                    raise error
+                elif event.get("event") == "end":
+                    break
+                else:
+                    yield event
+                    event = {}
+            raise OttlaError(f"{self._nodes[node].netloc}: the stream has ended", "not_appended", True)
+
+    @contextmanager
+    def _exchange(
+        self, node: int, method: str, path: str, data: bytes | None, extra_headers: Mapping[str, str]
+    ) -> Iterator[HTTPResponse]:
+        """Sends a request. The block must read the whole response, or raise."""
+        headers = {"Accept": "application/json", "Content-Type": "application/json", **extra_headers}
         if self._token:
             headers["Authorization"] = f"Bearer {self._token() if callable(self._token) else self._token}"
         elif self._login:
@@ -270,22 +428,15 @@ class Client:
                 connection.connect()
             outcome = "unknown"
             connection.request(method, path, data, headers)
-            response = connection.getresponse()
-            content = response.read()
-        except (OSError, HTTPException) as error:
+            with connection.getresponse() as response:
+                yield response
+        except BaseException as error:
             connection.close()
+            if not isinstance(error, OSError | HTTPException):
+                raise
             retriable = not isinstance(error, ssl.SSLCertVerificationError)
             raise OttlaError(f"{self._nodes[node].netloc}: {error}", outcome, retriable) from error
         self._idle[node].append(connection)
-        try:
-            body = json.loads(content)
-        except ValueError:
-            body = None
-        if failure := _failure(response.status, body):
-            with suppress(ValueError):
-                failure.retry_after = int(response.getheader("Retry-After", "0"))
-            raise failure
-        return body
 
     def _connection(self, node: int) -> HTTPConnection:
         with suppress(IndexError):
@@ -303,7 +454,7 @@ class Producer:
     stored, the others up to `attempted` have the error's outcome, and the rest were not sent.
     """
 
-    def __init__(self, write: Callable[[bytes], None], batch_bytes: int) -> None:
+    def __init__(self, write: Callable[[bytes], object], batch_bytes: int) -> None:
         self.acknowledged = self.attempted = 0
         self._write, self._batch_bytes = write, batch_bytes
         self._batch: list[bytes] = []
@@ -356,6 +507,39 @@ class Producer:
             self._changed.notify_all()
 
 
+def _url(topic: str, resource: str, **query: object) -> str:
+    parameters = urlencode({name: value for name, value in query.items() if value is not None})
+    return f"/v1/topics/{quote(topic, safe='')}/{resource}?{parameters}".removesuffix("?")
+
+
+def _key_url(topic: str, key: str | bytes, suffix: str, **query: object) -> str:
+    return _url(topic, f"keys/{_base64url(key)}{suffix}", key_encoding="base64", **query)
+
+
+def _base64url(key: str | bytes) -> str:
+    """Returns a key in a form that proxies leave alone. They rewrite "/", "%", "." and ".."."""
+    return urlsafe_b64encode(key.encode() if isinstance(key, str) else key).decode().rstrip("=") or "="
+
+
+def _condition(version: str | None) -> dict[str, str]:
+    if version is None:
+        return {"If-None-Match": "*"}
+    return {"If-Match": "*" if version == "*" else f'"{version}"'}
+
+
+def _parse(response: HTTPResponse, content: bytes) -> Any:
+    """Returns the JSON of a response, or raises its error."""
+    try:
+        body = json.loads(content)
+    except ValueError:
+        body = None
+    if failure := _failure(response.status, body):
+        with suppress(ValueError):
+            failure.retry_after = int(response.getheader("Retry-After", "0"))
+        raise failure
+    return body
+
+
 def _failure(status: int, body: Any) -> OttlaError | None:
     """Returns the error in a response, which some responses with a 2xx status have too."""
     fields = body if isinstance(body, dict) else {}
@@ -367,7 +551,11 @@ def _failure(status: int, body: Any) -> OttlaError | None:
     # A response without Ottla's fields comes from a proxy, or was cut short.
     retriable = fields.get("retriable", status in (408, 429) or not 300 <= status < 500)
     message = fields.get("message", f"unexpected response with status {status}")
-    error = OttlaError(message, outcome, retriable, fields.get("error_code", 0))
+    code = fields.get("error_code", 0)
+    error = (VersionMismatch if code in MISMATCH else OttlaError)(message, outcome, retriable, code)
+    if isinstance(error, VersionMismatch):
+        end = fields.get("high_watermark")
+        error.version = fields.get("version", None if end is None else str(end - 1))
     error.results = fields.get("offsets", [])
     if {entry.get("outcome") for entry in error.results} == {None, "not_appended"}:
         error.outcome = "partial"
@@ -389,6 +577,9 @@ def _json(value: object) -> bytes:
 
 def _encode(record: NewRecord) -> dict[str, object]:
     fields = dict(record)
+    if fields.get("if_match", "") is None:
+        del fields["if_match"]
+        fields["if_none_match"] = "*"
     for name in ("key", "value"):
         if isinstance(data := fields.get(name), bytes):
             fields |= {name: b64encode(data).decode(), f"{name}_encoding": "base64"}

@@ -321,6 +321,30 @@ def missed_records_are_reported_once(cluster):
         assert_equal(app.finish().events("seen"), ["d"])
 
 
+def keys_are_read_written_and_followed(cluster):
+    name, key, statuses = create(cluster), "../a b%", []
+    values = ["one", "two", '{"n":3}', "語\u2028", None]
+
+    # The first write creates the key if it is absent, so its retry must not meet its own record.
+    with serving(lambda exchange: statuses.append(exchange.forward(cluster)[0])) as url:
+        App([url, *cluster.urls], "keys", name, empty=cluster.new_topic()).finish()
+    assert_equal(statuses, [200])
+
+    # An event without data moves the reader past offset 0, and an incomplete event does not count.
+    interrupted = b'retry: 1000\nid: 0:-1\n\n: hb\n\nid: 0:0\n\nid: 0:1\ndata: {"value":"\xe8'
+    with (
+        serving(lambda exchange: None if "Last-Event-ID" in exchange.headers else (200, interrupted)) as url,
+        App([url, *cluster.urls], "follow", name, followed=key, prefix=False) as exact,
+        App(cluster.urls, "follow", name, followed="../", prefix=True) as prefixed,
+    ):
+        for app in (exact, prefixed):
+            app.await_seen([None])
+        live = [{"key": "../b", "value": "sibling"}, {"key": "b", "value": "other"}, {"key": key, "value": "last"}]
+        cluster.api("POST", f"/v1/topics/{name}/records", {"records": live})
+        assert_equal(exact.finish().events("seen"), values[1:])
+        assert_equal(prefixed.finish().events("seen"), [*values, "sibling"])
+
+
 def each_login_works_over_tls(_):
     cluster = WebCluster(BINARY, nodes=1, secure=True)
     name, folder = cluster.new_topic(), cluster.data / "security"
@@ -405,6 +429,7 @@ STEPS = [
     a_replaced_process_stores_nothing,
     a_recreated_topic_is_read_from_its_start,
     missed_records_are_reported_once,
+    keys_are_read_written_and_followed,
     applications_survive_the_loss_of_each_node,
     a_partial_batch_is_completed,
     each_login_works_over_tls,
