@@ -5,14 +5,16 @@
 
 import json
 import re
+import shlex
 import shutil
+import subprocess
 import sys
 from collections import Counter
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from threading import Event, Thread
 
-from harness.processes import DEADLINE, WORK, Process, until
+from harness.processes import DEADLINE, WORK, Process, output_of, until
 from harness.steps import assert_equal, assert_mentions, run_steps
 from harness.web import WebCluster, serving
 from launcher import free_port
@@ -345,6 +347,21 @@ def keys_are_read_written_and_followed(cluster):
         assert_equal(prefixed.finish().events("seen"), [*values, "sibling"])
 
 
+def the_bank_keeps_its_books_under_chaos(cluster):
+    program = [sys.executable, "-BS", str(ROOT / "examples/python/bank.py")]
+    bank = ["env", f"OTTLA_URLS={','.join(cluster.urls)}", *program]
+    for command in ("open ada 100", "open bob 0", "transfer ada bob 30"):
+        output_of([*bank, *command.split()])
+    for command in ("open ada 5", "transfer ada bob 71", "transfer ada ada 1", "transfer ada nobody 1"):
+        with Process([*bank, *command.split()]) as refused:
+            assert_equal(refused.wait(), 1)
+    assert_equal(output_of([*bank, "balance", "bob"]), "30\n")
+    assert_equal([line.split()[1:] for line in output_of([*bank, "statement", "ada"]).splitlines()], [["+100", "100"], ["-30", "70"]])
+
+    options = ["--seed", "1", "--report", WORK / "bank", "--check", shlex.join([*program, "audit"])]
+    subprocess.run([BINARY, "chaos", *options, "--", *program, "simulate"], stdin=subprocess.DEVNULL, timeout=4 * DEADLINE, check=True)
+
+
 def each_login_works_over_tls(_):
     cluster = WebCluster(BINARY, nodes=1, secure=True)
     name, folder = cluster.new_topic(), cluster.data / "security"
@@ -434,4 +451,6 @@ STEPS = [
     a_partial_batch_is_completed,
     each_login_works_over_tls,
 ]
+if LANGUAGE == "python":
+    STEPS.append(the_bank_keeps_its_books_under_chaos)
 run_steps(f"module-{LANGUAGE}", STEPS, WebCluster(BINARY))
