@@ -54,6 +54,7 @@ fn every_documented_command_parses() {
 const SCRIPTS: &[(&[&str], &str)] = &[
     (&["README.md"], r#"\"count\":2"#),
     (&["docs/develop/http.md"], "retry: 1000"),
+    (&["docs/develop/keys.md"], r#""error_code":41202"#),
     (&["docs/develop/http-consumers.md"], r#""lag":"#),
     (&["docs/develop/queues.md"], r#"{"results":["ok"]}"#),
     (&["docs/develop/rest-proxy.md"], "base_uri"),
