@@ -46,7 +46,7 @@ export async function restrictedUser(browser, base, adminPassword) {
     await page.getByRole('button', { name: /^Record 0/ }).first().click();
     await page.getByRole('button', { name: 'Download record' }).waitFor();
     await page.getByText('no groups or queues to show').waitFor();
-    assert.deepEqual(await links('Topic sections'), ['Records', 'Partitions']);
+    assert.deepEqual(await links('Topic sections'), ['Records', 'Keys', 'Partitions']);
     await expectOnlyReading('the topic');
     for (const [path, text] of [
         ['groups', 'no consumer groups that you have permission to see'],

@@ -15,6 +15,7 @@ import { failover, securedFailover } from './failover.mjs';
 import { guardedChanges } from './guard.mjs';
 import { failedBroker, fullDisk, lostQuorum, memberIdentities, steadyRates, unreplicatedPartitions } from './health.mjs';
 import { scheduledJobs } from './jobs.mjs';
+import { keyLookup } from './keys.mjs';
 import { layout } from './layout.mjs';
 import { restrictedUser } from './permissions.mjs';
 import { queues } from './queues.mjs';
@@ -107,6 +108,7 @@ try {
     await timeline(browser, positionals[0], accessible, values.pictures);
     await decodedRecords(browser, positionals[0]);
     await recordList(browser, positionals[0], accessible);
+    await keyLookup(browser, positionals[0], accessible);
     await subjects(browser, positionals[0], accessible);
     await schemaChanges(browser, positionals[0], accessible);
     await queues(browser, positionals[0], accessible);

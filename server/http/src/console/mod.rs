@@ -69,7 +69,7 @@ const SOURCES: &[(&str, &[u8])] = files! {
     "activity.js" "api.js" "chart.js" "delivery-time.js" "diff.js" "events.js" "export.js" "format.js" "health.js" "html.js" "icon.svg"
     "json.js" "live.js" "main.js" "parts.js" "permissions.js" "queues.js" "route.js" "style.css" "subjects.js" "table.js" "value.js"
     "pages/api.js" "pages/brokers.js" "pages/dead-records.js" "pages/gaps.js" "pages/group.js" "pages/groups.js"
-    "pages/guard.js" "pages/held-back.js" "pages/job-change.js" "pages/moves.js" "pages/overview.js"
+    "pages/guard.js" "pages/held-back.js" "pages/job-change.js" "pages/keys.js" "pages/moves.js" "pages/overview.js"
     "pages/produce.js" "pages/produce-field.js" "pages/queue-charts.js" "pages/queues.js" "pages/record-list.js" "pages/records.js"
     "pages/scheduled-jobs.js" "pages/schema-editor.js" "pages/schema-text.js" "pages/schemas.js" "pages/search.js"
     "pages/security.js" "pages/settings.js" "pages/subject.js" "pages/subject-changes.js"

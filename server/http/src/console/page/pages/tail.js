@@ -54,7 +54,8 @@ function smooth(before, added) {
 /** @type {Seen} */
 const NOTHING = { records: [], came: 0, passed: 0, rate: 0 };
 
-export default function Tail({ topic, partition, mayProduce }) {
+/** @param {{ topic: any, partition: string, mayProduce: boolean, onlyKey?: string }} props `onlyKey` is in base64url. */
+export default function Tail({ topic, partition, mayProduce, onlyKey }) {
     const [seen, setSeen] = useState(NOTHING);
     const [error, setError] = useState(/** @type {Error | null} */ (null));
     const [gap, setGap] = useState(/** @type {{ from: number, to?: number } | null} */ (null));
@@ -64,6 +65,7 @@ export default function Tail({ topic, partition, mayProduce }) {
     const places =
         partition === '' ? topic.partitions.slice(0, PARTITIONS_MAX).map((/** @type {any} */ it) => it.partition) : [partition];
     const offsets = places.map((/** @type {number} */ it) => `${it}:latest`).join(',');
+    const filter = onlyKey !== undefined && { key: onlyKey, key_encoding: 'base64' };
 
     useEffect(() => {
         setSeen(NOTHING);
@@ -109,7 +111,7 @@ export default function Tail({ topic, partition, mayProduce }) {
             following = mine;
             try {
                 await stream(
-                    `v1/topics/${path(topic.name)}/records?${new URLSearchParams({ offsets, follow: 'true', decode: 'schema' })}`,
+                    `v1/topics/${path(topic.name)}/records?${new URLSearchParams({ offsets, follow: 'true', decode: 'schema', ...filter })}`,
                     mine.signal,
                     take,
                     () => {
@@ -132,7 +134,7 @@ export default function Tail({ topic, partition, mayProduce }) {
             document.removeEventListener('visibilitychange', follow);
             following.abort();
         };
-    }, [topic.name, offsets]);
+    }, [topic.name, offsets, onlyKey]);
 
     return html`
         <div class="tools" role="status">

@@ -13,13 +13,14 @@ import { go, href } from '../route.js';
 import { useHasSubject } from '../subjects.js';
 import { Table } from '../table.js';
 import { Guarded } from './guard.js';
+import Keys from './keys.js';
 import { Produce } from './produce.js';
 import Records from './records.js';
 import Settings from './settings.js';
 import { QueuesUnknown, QueueTable } from './topic-queues.js';
 import { TierLabel, Tiering, useTiering } from './topic-tiering.js';
 
-const TABS = { records: 'Records', partitions: 'Partitions', consumers: 'Consumers', settings: 'Settings' };
+const TABS = { records: 'Records', keys: 'Keys', partitions: 'Partitions', consumers: 'Consumers', settings: 'Settings' };
 
 /** How a partition is: '' if well.
  * @param {any} partition */
@@ -128,6 +129,7 @@ export default function Topic({ name, route, cluster }) {
     const { queues } = useQueues(may.topic('describe') && !may.cluster('describe'));
     const permitted = {
         records: may.topic('read'),
+        keys: may.topic('read'),
         partitions: true,
         consumers: may.cluster('describe') || readersOf(queues, name).length > 0,
         settings: may.topic('describe-configs') || may.topic('alter'),
@@ -160,6 +162,7 @@ export default function Topic({ name, route, cluster }) {
         <${Tabs} at=${at} of=${['topics', name]} names=${tabs} label="Topic sections" />
         ${topic.data === null ? html`<${Empty} live=${topic} />` : html`<${Failure} error=${topic.error} />`}
         ${topic.data && at === 'records' && html`<${Records} key=${topic.data.id} topic=${topic.data} route=${route} round=${round} mayProduce=${mayWrite && may.anyTopic('write')} />`}
+        ${topic.data && at === 'keys' && html`<${Keys} key=${topic.data.id} topic=${topic.data} route=${route} round=${round} mayChange=${mayWrite && may.topic('write')} />`}
         ${at === 'partitions' && blocked.length > 0 && html`<${BlockedPartitions} blocked=${blocked} />`}
         ${topic.data && at === 'partitions' && html`<${Partitions} topic=${topic.data} counts=${counts} mayRead=${may.topic('read')} />`}
         ${at === 'partitions' && html`<${Tiering} tiering=${tiering} />`}
