@@ -188,6 +188,8 @@ pub(super) enum Outcome {
     Unknown,
     /// The node rejected the record for good.
     Rejected,
+    /// The condition of the write did not hold. That is a regular result, and not an error.
+    Conflict,
 }
 
 /// A fault that was injected.

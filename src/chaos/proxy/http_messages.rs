@@ -144,6 +144,10 @@ impl Route {
     ) {
         if status.is_redirection() {
             operation.set_outcome(Outcome::NotSent);
+        } else if status == StatusCode::PRECONDITION_FAILED
+            && operation.kind == OperationKind::Write
+        {
+            operation.set_outcome(Outcome::Conflict);
         } else if !status.is_success() && !self.has_record_results(body) {
             let entry: Entry = serde_json::from_slice(body).unwrap_or_default();
             let error = Refusal {

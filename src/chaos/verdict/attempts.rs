@@ -62,6 +62,7 @@ fn status(
         Outcome::Appended(_) | Outcome::Unknown => Status::Uncertain,
         Outcome::NotSent => Status::NotSent,
         Outcome::Rejected => Status::Withdrawn,
+        Outcome::Conflict => Status::Conflict,
     };
     let Some(producer) = record.transaction else { return (status, exchange.cause) };
     // The result holds only once the program knows that the transaction is committed.

@@ -25,6 +25,8 @@ pub(super) enum Status {
     NotSent,
     /// The node rejected the record, or the program did not commit its transaction.
     Withdrawn,
+    /// The node answered that the condition of the write did not hold.
+    Conflict,
 }
 
 /// The fate of a record. An index refers to the attempt that is the evidence.
@@ -40,6 +42,8 @@ pub(super) enum Fate {
     Withdrawn(usize),
     Duplicated(usize),
     GivenUp(usize),
+    /// The first attempt may have stored the only copy, and the second was told of a conflict.
+    FalseConflict(usize, usize),
     /// One idempotent write is stored several times.
     NotDeduplicated,
 }
@@ -49,9 +53,13 @@ pub(super) fn judge(attempts: &[Attempt], copies: usize) -> Fate {
     let Some(last) = attempts.last() else { return Fate::Fine };
     let acknowledged = attempts.iter().filter(|it| it.status == Status::Acknowledged);
     let acknowledged: HashSet<u64> = acknowledged.map(|it| it.write).collect();
+    // A conflict also settles the earlier attempts that had the same idempotency key.
+    let conflicts = attempts.iter().filter(|it| it.status == Status::Conflict);
+    let conflicts: HashSet<u64> = conflicts.map(|it| it.write).collect();
     let is_open = |it: &Attempt| {
         matches!(it.status, Status::Uncertain | Status::NotSent)
             && !acknowledged.contains(&it.write)
+            && !conflicts.contains(&it.write)
     };
     let last_failure = attempts.iter().rposition(|it| is_open(it) && it.met_fault);
     if acknowledged.len() > 1 {
@@ -70,7 +78,16 @@ pub(super) fn judge(attempts: &[Attempt], copies: usize) -> Fate {
             (None, None) => Fate::Repeated,
         };
     }
+    if acknowledged.is_empty()
+        && copies == 1
+        && let Some(first) = attempts.iter().position(|it| it.status == Status::Uncertain)
+        && let Some(retry) = attempts.iter().rposition(|it| it.status == Status::Conflict)
+        && first < retry
+    {
+        return Fate::FalseConflict(first, retry);
+    }
     match (acknowledged.is_empty(), copies, last_failure) {
+        (true, 0, _) if last.status == Status::Conflict => Fate::Fine,
         (true, 0, _) if last.status == Status::Withdrawn => Fate::Withdrawn(attempts.len() - 1),
         (true, 0, Some(index)) => Fate::GivenUp(index),
         (true, _, Some(_)) => Fate::Unconfirmed,
@@ -90,6 +107,7 @@ mod tests {
                 "a" => Status::Acknowledged,
                 "u" | "s" => Status::Uncertain,
                 "n" => Status::NotSent,
+                "c" => Status::Conflict,
                 _ => Status::Withdrawn,
             };
             let met_fault = matches!(letter, "u" | "n");
@@ -112,6 +130,13 @@ mod tests {
             ("too few retries", "u1 n1", 0, Fate::GivenUp(1)),
             ("in flight at the end", "s1", 0, Fate::Fine),
             ("rejected on the retry", "n1 w1", 0, Fate::Withdrawn(1)),
+            ("a conflict", "c1", 0, Fate::Fine),
+            ("a conflict after a dropped write", "n1 c2", 0, Fate::Fine),
+            ("a conflict after a write that was not stored", "u1 c2", 0, Fate::Fine),
+            ("a conflict with the program's own write", "u1 c2", 1, Fate::FalseConflict(0, 1)),
+            ("a conflict before a stored write", "c1 u2", 1, Fate::Unconfirmed),
+            ("a rival loses to a write that is retried", "u1 c2 a1", 1, Fate::Fine),
+            ("equal records with a settled failure", "a1 u2 c2 a3", 2, Fate::Repeated),
             ("equal records", "a1 a2", 2, Fate::Repeated),
             ("equal records with idempotent retries", "a1 u2 a2 s3", 3, Fate::Repeated),
             ("equal records with a failure", "a1 u2 a3", 3, Fate::Ambiguous),

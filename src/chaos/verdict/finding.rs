@@ -65,6 +65,7 @@ pub(in crate::chaos) struct Example {
 pub(in crate::chaos) enum FindingKind {
     Duplicates,
     GaveUp,
+    FalseConflict,
     Skipped,
     OneAddress,
     Stalled,
@@ -74,6 +75,8 @@ pub(in crate::chaos) enum FindingKind {
     Lost,
     #[value(skip)]
     NotDeduplicated,
+    #[value(skip)]
+    RetryRefused,
     #[value(skip)]
     ClusterFailed,
 }
@@ -86,6 +89,9 @@ impl FindingKind {
             Self::GaveUp => {
                 format!("Your program gave up {records} that the cluster never stored.")
             }
+            Self::FalseConflict => {
+                format!("Your program stored {records}, and then got a conflict on the retry.")
+            }
             Self::Skipped => format!("Your program moved past {records} that it had not received."),
             Self::OneAddress => {
                 "Your program uses only one node, and fails while it is down.".into()
@@ -96,6 +102,9 @@ impl FindingKind {
             Self::Lost => format!("Ottla lost {records} that it had acknowledged."),
             Self::NotDeduplicated => {
                 format!("Ottla stored {records} again on an idempotent retry.")
+            }
+            Self::RetryRefused => {
+                format!("Ottla stored {records}, and refused the idempotent retry as a conflict.")
             }
             Self::ClusterFailed => "The cluster did not recover.".into(),
         }

@@ -59,6 +59,12 @@ pub(super) const REUSED_TOKEN: Mistake = (
      request only, also across restarts, and retry that request unchanged: \
      docs/concepts/guarantees.md#idempotent-producers",
 );
+pub(super) const CONDITION_WITHOUT_KEY: Mistake = (
+    FindingKind::FalseConflict,
+    "The retry got 412 because the first attempt was stored. Send both headers: the condition \
+     (If-Match or If-None-Match), and an Idempotency-Key that is the same on every retry. A \
+     transaction with conditions needs the key too: docs/develop/http.md#retries-and-idempotence",
+);
 pub(super) const UNCONFIRMED_POLL: Mistake = (
     FindingKind::Skipped,
     "Join without at_most_once, and pass the `delivery` of the last response in polls and commits, \
@@ -101,6 +107,7 @@ pub(super) const NOT_DEDUPLICATED: Mistake = (
     "This is a bug in Ottla, unless the retry came after the idempotency window: \
      docs/reference/limits.md#records-and-producers",
 );
+pub(super) const RETRY_REFUSED: Mistake = (FindingKind::RetryRefused, NOT_DEDUPLICATED.1);
 pub(in crate::chaos) const CLUSTER_FAILED: Mistake = (
     FindingKind::ClusterFailed,
     "The logs of the nodes are in the report's directory. This is a bug in Ottla, unless the \

@@ -6,7 +6,10 @@ use crate::chaos::history::{
     Content, Effect, End, Endpoint, Exchange, Fault, FaultKind, Operation, OperationKind, Outcome,
     Position, Reader, Refusal, SentRecord,
 };
-use FindingKind::{Duplicates, GaveUp, Lost, NotDeduplicated, OneAddress, Skipped, Stalled};
+use FindingKind::{
+    Duplicates, FalseConflict, GaveUp, Lost, NotDeduplicated, OneAddress, RetryRefused, Skipped,
+    Stalled,
+};
 use client::Acks;
 use std::ops::Range;
 
@@ -163,6 +166,33 @@ fn a_duplicate_is_blamed_on_ottla_only_if_the_retry_was_idempotent() {
     expect([partial.clone().keyed(), write(b'a', 0).keyed()], "a", &[]);
     expect([partial.clone().keyed(), write(b'a', 1)], "aa", &[(Duplicates, 1)]);
     expect([partial, write(b'a', 1)], "aa", &[(Duplicates, 1)]);
+}
+
+#[test]
+fn a_conflict_with_the_programs_own_write_is_a_finding() {
+    let stored = || write(b'a', 0).dropped();
+    let conflict = || write(b'a', 0).with(|it| it.outcome = Outcome::Conflict);
+    let unknown = || stored().with(|it| it.outcome = Outcome::Unknown);
+    let in_transaction = stored().with(|it| it.outcome = Outcome::Appended(None));
+    expect([stored(), conflict()], "a", &[(FalseConflict, 1)]);
+    expect([stored(), conflict()], "~", &[(FalseConflict, 1)]);
+    expect([unknown(), conflict()], "a", &[(FalseConflict, 1)]);
+    expect([in_transaction, conflict()], "a", &[(FalseConflict, 1)]);
+    expect([stored().keyed(), conflict()], "a", &[(FalseConflict, 1)]);
+    expect([stored().keyed(), conflict().keyed()], "a", &[(RetryRefused, 1)]);
+    expect([unknown().keyed(), conflict().keyed()], "a", &[]);
+    expect([unknown(), conflict()], "b", &[]);
+
+    let kill = |history: &mut History| history.faults[0].kind = FaultKind::KillProgram;
+    assert!(verdict_with(vec![stored(), conflict()], "a", kill).findings.is_empty());
+}
+
+#[test]
+fn an_ordinary_conflict_is_not_reported() {
+    let conflict = write(b'a', 0).with(|it| it.outcome = Outcome::Conflict);
+    let verdict = verdict(vec![conflict.keyed(), write(b'b', 0).keyed()], "b");
+    assert_eq!(verdict.conclusion(), Conclusion::Passed);
+    assert!(verdict.notes.is_empty(), "{:?}", verdict.notes);
 }
 
 #[test]

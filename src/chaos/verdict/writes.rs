@@ -139,7 +139,13 @@ impl<'a> TopicCheck<'a> {
         let evidence = |index: usize| attempts.get(index).expect("the fate names an attempt");
         match fate::judge(&judged, copies.len()) {
             Fate::Fine => {}
-            Fate::Unconfirmed => {
+            Fate::FalseConflict(first, retry)
+                if let Some(mistake) = self.false_conflict(evidence(first), evidence(retry)) =>
+            {
+                let sent = evidence(first);
+                verdict.report(mistake, 1, self.describe(sent, copies), sent.cause);
+            }
+            Fate::Unconfirmed | Fate::FalseConflict(..) => {
                 count(&mut self.notes, "stored, although the program got no acknowledgement.");
             }
             Fate::Repeated | Fate::Ambiguous
@@ -198,6 +204,18 @@ impl<'a> TopicCheck<'a> {
                 );
             }
         }
+    }
+
+    /// Returns the mistake that explains why the retry of a stored write got a conflict.
+    fn false_conflict(&self, first: &Sent<'_>, retry: &Sent<'_>) -> Option<Mistake> {
+        if first.attempt.write == retry.attempt.write {
+            // An attempt without a response may have been stored only after the retry.
+            let was_stored = matches!(first.record.outcome, Outcome::Appended(_))
+                && first.exchange.ended <= retry.exchange.sent;
+            return was_stored.then_some(mistakes::RETRY_REFUSED);
+        }
+        // A restarted program cannot know that it repeats a write.
+        (!self.producer.was_killed_after(first)).then_some(mistakes::CONDITION_WITHOUT_KEY)
     }
 
     /// Returns the mistake and the fault that explain why an acknowledged record was sent again.
