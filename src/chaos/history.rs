@@ -103,6 +103,8 @@ pub(super) enum Reader {
     Unnamed,
     Group(Name),
     Queue(Name),
+    /// The request selects records by key, so it passes the others on purpose.
+    Keys,
 }
 
 /// A part of the program's work that can stall on its own.

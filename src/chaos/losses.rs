@@ -49,6 +49,7 @@ fn suitable_loss(message: Message, operation: &Operation) -> Option<Loss> {
         Reader::Unnamed => String::new(),
         Reader::Group(group) => format!(" for group {group}"),
         Reader::Queue(queue) => format!(" for queue {queue}"),
+        Reader::Keys => " for a read by key".to_owned(),
     };
     match (message, operation.kind) {
         (Message::Request, OperationKind::Write) => {

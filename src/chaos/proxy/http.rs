@@ -75,7 +75,7 @@ impl HttpProxy {
         let route = if parameters.any(|it| it == "dry_run=true") {
             Route::Other(None)
         } else {
-            Route::of(&head.method, head.uri.path())
+            Route::of(&head.method, &head.uri)
         };
         let mut operation = route.operation();
         let body = if route.is_decoded() || body.is_end_stream() {

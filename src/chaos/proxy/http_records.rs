@@ -51,11 +51,13 @@ struct JsonRecord<'a> {
 }
 
 /// The destination of a write.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Target {
     /// The topic, unless each record names its own.
     pub(super) topic: Option<Name>,
     pub(super) partition: Option<u32>,
+    /// The key of all records, if the URL names it.
+    pub(super) key: Option<Vec<u8>>,
 }
 
 /// Returns the value of a header, or an empty text.
@@ -102,7 +104,8 @@ pub(super) fn decode(
             if header(headers, "record-key-encoding").eq_ignore_ascii_case("base64") {
                 key = Some(BASE64.decode(key?).ok()?);
             }
-            return Some(vec![SentRecord::new(target.topic.as_ref()?, key.as_deref(), Some(body))]);
+            let key = target.key.as_deref().or(key.as_deref());
+            return Some(vec![SentRecord::new(target.topic.as_ref()?, key, Some(body))]);
         }
         NDJSON | "application/ndjson" => {
             let lines = serde_json::Deserializer::from_slice(text).into_iter();
@@ -125,17 +128,18 @@ impl JsonRecord<'_> {
     fn decode(&self, target: &Target, encoding: Encoding) -> Option<SentRecord> {
         let topic =
             target.topic.clone().or_else(|| serde_json::from_str(self.topic?.get()).ok())?;
-        if let Some(record) = self.as_stored(&topic, encoding) {
+        if let Some(record) = self.as_stored(&topic, target, encoding) {
             return Some(record);
         }
         let key = self.key.or(self.key_schema).map(|json| json.get().as_bytes());
+        let key = target.key.as_deref().or(key);
         let value = self.value.or(self.value_schema).map(|json| json.get().as_bytes());
         let content = Content::Unencoded(hash((key, value)));
         Some(SentRecord { content, ..SentRecord::new(&topic, key, value) })
     }
 
     /// Returns the record with its stored bytes, unless only the node can compute them.
-    fn as_stored(&self, topic: &Name, encoding: Encoding) -> Option<SentRecord> {
+    fn as_stored(&self, topic: &Name, target: &Target, encoding: Encoding) -> Option<SentRecord> {
         let may_be_json_null = self.value.is_none() && self.value_encoding == Some(Encoding::Json);
         if may_be_json_null || self.key_schema.or(self.value_schema).or(self.value_source).is_some()
         {
@@ -150,11 +154,12 @@ impl JsonRecord<'_> {
             }
             None => None,
         };
+        let key = target.key.as_deref().or(key.as_deref());
         let value = match self.value {
             Some(value) => Some(to_bytes(value, self.value_encoding.unwrap_or(encoding))?),
             None => None,
         };
-        Some(SentRecord::new(topic, key.as_deref(), value.as_deref()))
+        Some(SentRecord::new(topic, key, value.as_deref()))
     }
 }
 

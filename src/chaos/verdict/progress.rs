@@ -50,6 +50,7 @@ pub(super) fn check(
             let work = match activity {
                 Activity::Writing(topic) => format!("write to {topic}"),
                 Activity::Reading(Reader::Unnamed) => "fetch".to_owned(),
+                Activity::Reading(Reader::Keys) => "read by key".to_owned(),
                 Activity::Reading(Reader::Group(group)) => format!("request of group {group}"),
                 Activity::Reading(Reader::Queue(queue)) => format!("request of queue {queue}"),
             };

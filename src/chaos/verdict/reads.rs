@@ -213,13 +213,14 @@ fn add_counts(deliveries: &BTreeMap<Key, Deliveries>, state: &FinalState, verdic
         verdict.delivered += u64::try_from(received).unwrap_or_default();
         let subject = match reader {
             Reader::Unnamed => "The program fetched".to_owned(),
+            Reader::Keys => "Reads by key returned".to_owned(),
             Reader::Group(group) => format!("Group {group} received"),
             Reader::Queue(queue) => format!("The workers of queue {queue} received"),
         };
         let stored =
             pluralize(state.topics.get(topic).map_or(0, |log| log.records.len()), "record");
-        let repeats = match repeated {
-            0 => String::new(),
+        let repeats = match (reader, repeated) {
+            (Reader::Keys, _) | (_, 0) => String::new(),
             _ => format!(
                 ", and {} more than once, as at-least-once delivery allows",
                 pluralize(repeated, "record")

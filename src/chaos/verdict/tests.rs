@@ -225,6 +225,14 @@ fn a_reader_must_not_pass_records_that_it_has_not_received() {
     );
     expect([fetch(0..1).dropped(), fetch(1..2)], "ab", &[(Skipped, 1)]);
     expect([fetch(0..1), fetch(1..2).dropped()], "ab", &[]);
+
+    let by_key = |offsets| {
+        let mut read = fetch(offsets);
+        read.operation.reader = Reader::Keys;
+        read
+    };
+    expect([by_key(0..1), by_key(1..2).dropped(), by_key(3..4)], "abcd", &[]);
+    expect([fetch(0..1), by_key(1..3), fetch(3..4)], "abcd", &[(Skipped, 2)]);
 }
 
 #[test]
