@@ -10,6 +10,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use crate::cluster::name_of;
+use crate::history::keys::{KeyCoverage, KeyRequest, KeyStep};
 use crate::history::queue::{Action, Delivery, QueueStep};
 use crate::history::schema::SchemaStep;
 use crate::history::transaction::Step;
@@ -43,6 +44,9 @@ struct Counts {
     decisions: u64,
     long_locks: BTreeSet<Delivery>,
     schema_ids: BTreeSet<u32>,
+    /// The id of the latest request of the `keys` workload.
+    key_request: u64,
+    keys: KeyCoverage,
 }
 
 impl Counts {
@@ -170,6 +174,29 @@ impl Recorder {
     /// Returns the ids that the schema registry has acknowledged so far.
     pub(crate) fn schema_ids(&self) -> Vec<u32> {
         self.lock().counts.schema_ids.iter().copied().collect()
+    }
+
+    /// Writes the beginning of a request of the `keys` workload, and returns its id.
+    pub(crate) fn begin_key_request(&self, request: &KeyRequest) -> u64 {
+        let id = {
+            let mut inner = self.lock();
+            inner.counts.key_request += 1;
+            inner.counts.key_request
+        };
+        self.record_key_step(None, KeyStep::Began(id, request.clone()));
+        id
+    }
+
+    /// Writes one step of the `keys` workload, with the node that got the last attempt.
+    pub(crate) fn record_key_step(&self, node: Option<u8>, step: KeyStep) {
+        self.lock().counts.keys.add(&step);
+        let detail = Detail { node: node.map(name_of), ..Detail::default() };
+        self.record(Process::Observer, Kind::Info, Operation::Keys(step), detail);
+    }
+
+    /// Returns the results so far in the `keys` workload.
+    pub(crate) fn key_coverage(&self) -> KeyCoverage {
+        self.lock().counts.keys
     }
 
     fn time(&self) -> u64 {

@@ -114,6 +114,11 @@ names! {
     DuplicateSchema "duplicate-schema" "one schema got two ids",
     SharedSchemaVersion "shared-schema-version" "one version of a subject was assigned to two schemas",
     LostSchema "lost-schema" "a lookup of an acknowledged id found no schema, or another one",
+    StaleKeyRead "stale-key-read" "a read of a key returned an outdated record, or a false 404",
+    BrokenCondition "broken-condition" "a conditional write was stored although its condition did not hold",
+    FalseConflict "false-conflict" "a conditional write was refused although its conditions held",
+    PhantomKeyRecord "phantom-key-record" "a record of a key was refused, was not yet sent, or is a duplicate",
+    LostKeyWrite "lost-key-write" "a committed record of a key is missing, was replaced, or follows a later write",
 }
 
 impl Name {
@@ -192,7 +197,12 @@ impl Name {
             | Name::SharedSchemaId
             | Name::DuplicateSchema
             | Name::SharedSchemaVersion
-            | Name::LostSchema => false,
+            | Name::LostSchema
+            | Name::StaleKeyRead
+            | Name::BrokenCondition
+            | Name::FalseConflict
+            | Name::PhantomKeyRecord
+            | Name::LostKeyWrite => false,
         }
     }
 
@@ -274,7 +284,12 @@ impl Name {
             | Name::SharedSchemaId
             | Name::DuplicateSchema
             | Name::SharedSchemaVersion
-            | Name::LostSchema => None,
+            | Name::LostSchema
+            | Name::StaleKeyRead
+            | Name::BrokenCondition
+            | Name::FalseConflict
+            | Name::PhantomKeyRecord
+            | Name::LostKeyWrite => None,
         }
     }
 

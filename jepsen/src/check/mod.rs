@@ -9,6 +9,7 @@
 //! | rules for transactions | `transactions` |
 //! | rules for queues | `queues` |
 //! | rules for the schema registry | `schemas` |
+//! | rules for reads and writes by key | `keys` |
 //! | retries across added partitions | `growth` |
 //! | the cluster's guarantees during a fault | `broken_promise` |
 //!
@@ -33,6 +34,7 @@ mod int_nonmonotonic_send;
 mod int_poll_skip;
 mod int_send_skip;
 mod invented_record;
+mod keys;
 mod log_start_back;
 mod lost_write;
 mod missing_acked;
@@ -114,6 +116,7 @@ const CHECKS: &[fn(&Index) -> Findings] = &[
     transactions::check,
     queues::check,
     schemas::check,
+    keys::check,
     growth::check,
 ];
 

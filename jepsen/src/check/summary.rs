@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::anomaly::{Anomaly, Findings, Name};
 use super::outcomes::Outcomes;
 use super::zombie_write::count_fenced;
-use super::{queues, schemas, transactions};
+use super::{keys, queues, schemas, transactions};
 use crate::history::{FaultStage, Header, Key, Outcome, Tail};
 use crate::index::{FINAL_PROCESS_FIRST, Index, OpKind, Source};
 
@@ -150,6 +150,7 @@ fn operations(index: &Index) -> BTreeMap<&'static str, Outcomes> {
     let mut operations: BTreeMap<&'static str, Outcomes> = transactions::outcomes(index);
     operations.extend(queues::outcomes(index));
     operations.extend(schemas::outcomes(index));
+    operations.extend(keys::outcomes(index));
     for op in index.ops.iter().filter(|op| op.process < FINAL_PROCESS_FIRST) {
         let name = match op.act {
             OpKind::Send => "send",
@@ -249,6 +250,7 @@ fn inconclusive_reasons(
     reasons.extend(transactions::inconclusive_reason(index));
     reasons.extend(queues::inconclusive_reason(index));
     reasons.extend(schemas::inconclusive_reason(index));
+    reasons.extend(keys::inconclusive_reason(index));
     reasons.extend(missing_final_reads(index, header));
     reasons
 }

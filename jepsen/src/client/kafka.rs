@@ -84,6 +84,22 @@ impl KafkaClient {
         }
     }
 
+    /// Makes the client use another topic.
+    pub(super) fn with_topic(self, topic: &str) -> Self {
+        Self { topic: topic.to_owned(), ..self }
+    }
+
+    /// Appends one record, and returns a list with its offset.
+    pub(super) async fn append_record(
+        &self,
+        first: u8,
+        key: Key,
+        record: Record,
+    ) -> Result<Vec<u64>, Failure> {
+        let batch = RecordBatch::build(&[record], Compression::None);
+        Ok(self.produce(first, key, vec![batch]).await?.1)
+    }
+
     /// Appends one batch, starting at node `first` and following leader hints.
     pub(super) async fn append(
         &self,

@@ -14,6 +14,7 @@ mod group;
 mod growth;
 mod http;
 mod kafka;
+mod keys;
 pub mod payload;
 mod queue;
 mod schema;
@@ -44,6 +45,7 @@ use http::{Http, NoResponseError, PendingRequest};
 use kafka::{Connections, KafkaClient};
 pub(crate) use kafka::{DelayedEnd, ShareConsumer};
 pub use kafka::{Session, TransactionClient};
+pub(crate) use keys::{KeyChange, KeyUpdate, KeyValue};
 pub use topic::AdminOutcome;
 pub use transaction_record::TransactionRecord;
 

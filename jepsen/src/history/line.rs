@@ -193,6 +193,7 @@ fn value_of(operation: &Operation) -> serde_json::Result<Option<Box<RawValue>>> 
         Operation::Transaction(step) => to_raw_value(step),
         Operation::Queue(step) => to_raw_value(step),
         Operation::Schema(step) => to_raw_value(step),
+        Operation::Keys(step) => to_raw_value(step),
     }
     .map(Some)
 }
@@ -208,6 +209,7 @@ fn operation_of(process: Process, f: &str, v: Option<&RawValue>) -> serde_json::
         (Process::Observer, "transaction") => Operation::Transaction(parse(v)?),
         (Process::Observer, "queue") => Operation::Queue(parse(v)?),
         (Process::Observer, "schema") => Operation::Schema(parse(v)?),
+        (Process::Observer, "keys") => Operation::Keys(parse(v)?),
         (_, "assign") => Operation::Assign(parse(v)?),
         (_, "subscribe") => Operation::Subscribe(parse(v)?),
         (_, "send") => Operation::Send(parse_micros(v)?),

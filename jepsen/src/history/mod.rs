@@ -18,6 +18,7 @@ mod event;
 mod group;
 pub(crate) mod growth;
 mod header;
+pub mod keys;
 mod line;
 mod micro;
 mod nemesis;

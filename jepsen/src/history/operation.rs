@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::keys::KeyStep;
 use super::queue::QueueStep;
 use super::schema::SchemaStep;
 use super::transaction::Step;
@@ -88,6 +89,8 @@ pub enum Operation {
     Queue(QueueStep),
     /// `schema` of the process `observer`: a step of the `schemas` workload.
     Schema(SchemaStep),
+    /// `keys` of the process `observer`: a step of the `keys` workload.
+    Keys(KeyStep),
 }
 
 impl Operation {
@@ -121,6 +124,7 @@ impl Operation {
             Operation::Transaction(_) => "transaction",
             Operation::Queue(_) => "queue",
             Operation::Schema(_) => "schema",
+            Operation::Keys(_) => "keys",
         }
     }
 

@@ -72,6 +72,9 @@ impl Builder {
             (_, Operation::Schema(step)) => {
                 self.index.schema_steps.push((event_index(event.index), step.clone()));
             }
+            (_, Operation::Keys(step)) => {
+                self.index.key_steps.push((event_index(event.index), step.clone()));
+            }
             (Process::Client(process), _) => self.client_event(process, event),
             (Process::Nemesis | Process::Observer, _) => {}
         }

@@ -35,6 +35,7 @@ pub use op::{IndexedSend, Mark, MarkKind, Op, OpId, OpKind, SendDetail};
 pub use reading::Reading;
 
 use crate::history::growth::Growth;
+use crate::history::keys::KeyStep;
 use crate::history::queue::{QueueNote, QueueStep};
 use crate::history::schema::SchemaStep;
 use crate::history::transaction::Step;
@@ -89,6 +90,7 @@ pub struct Index {
     queue_steps: Vec<(u32, QueueStep)>,
     queue_notes: Vec<(u32, QueueNote)>,
     schema_steps: Vec<(u32, SchemaStep)>,
+    key_steps: Vec<(u32, KeyStep)>,
     /// The topics that grew between attempts, each with its event index.
     pub(crate) growths: Vec<(u32, Growth)>,
 }
@@ -179,6 +181,11 @@ impl Index {
     /// Returns the steps of the `schemas` workload, each with its event index.
     pub(crate) fn schema_steps(&self) -> &[(u32, SchemaStep)] {
         &self.schema_steps
+    }
+
+    /// Returns the steps of the `keys` workload, each with its event index.
+    pub(crate) fn key_steps(&self) -> &[(u32, KeyStep)] {
+        &self.key_steps
     }
 
     /// Returns the first value that was observed at an offset of a partition.

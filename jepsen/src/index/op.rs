@@ -73,7 +73,8 @@ impl OpKind {
             | Operation::State(_)
             | Operation::Transaction(_)
             | Operation::Queue(_)
-            | Operation::Schema(_) => OpKind::Other,
+            | Operation::Schema(_)
+            | Operation::Keys(_) => OpKind::Other,
         }
     }
 

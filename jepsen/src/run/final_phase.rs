@@ -20,7 +20,7 @@ use crate::history::Key;
 use crate::history::transaction::FinalState;
 use crate::timeouts::ScaledDeadline;
 use crate::workload::{
-    Workload, drain_queue, read_final_state, reread_transaction_topics, resolve_schemas,
+    Workload, drain_queue, read_final_state, read_keys, reread_transaction_topics, resolve_schemas,
 };
 
 /// How long the cluster may take to recover.
@@ -105,6 +105,7 @@ impl FinalPhase {
             Workload::Transactions => self.read_transactions().await.map(drop),
             Workload::Queues => Box::pin(drain_queue(client, recorder)).await,
             Workload::Schemas => Box::pin(resolve_schemas(client, recorder)).await,
+            Workload::Keys => Box::pin(read_keys(client, self.source, recorder)).await,
             Workload::Log
             | Workload::Idempotent
             | Workload::Group

@@ -25,9 +25,11 @@ const QUEUE_DECISIONS_MIN: u64 = 300;
 /// Returns the required number of successful operations of each kind.
 const fn required_operations(workload: Workload) -> &'static [(OpKind, u64)] {
     match workload {
-        Workload::Log | Workload::Transactions | Workload::Queues | Workload::Schemas => {
-            &[(OpKind::Send, 150), (OpKind::Poll, 100)]
-        }
+        Workload::Log
+        | Workload::Transactions
+        | Workload::Queues
+        | Workload::Schemas
+        | Workload::Keys => &[(OpKind::Send, 150), (OpKind::Poll, 100)],
         Workload::Idempotent | Workload::Compacted => &[(OpKind::Send, 150)],
         Workload::Group => &[(OpKind::Send, 150), (OpKind::Poll, 150), (OpKind::Group, 150)],
         Workload::Topics => &[(OpKind::Send, 150), (OpKind::Metadata, 10)],
@@ -59,6 +61,7 @@ pub(super) async fn wait_reached(
             }
             Workload::Queues => recorder.decisions() >= QUEUE_DECISIONS_MIN,
             Workload::Schemas => recorder.schema_ids().len() >= SCHEMA_IDS_MIN,
+            Workload::Keys => recorder.key_coverage().shortfall().is_none(),
             Workload::Log | Workload::Topics => true,
         };
         if done { Ok(()) } else { Err(workload.to_string()) }

@@ -30,6 +30,7 @@ mod unattended;
 
 use std::fs;
 use std::io;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,7 +58,8 @@ use crate::index::OpKind;
 use crate::recorder::{Recorder, Tally};
 use crate::timeouts::ScaledDeadline;
 use crate::workload::{
-    Load, LoadConfig, Workload, create_queue, create_transaction_topics, enable_tiering,
+    Load, LoadConfig, Workload, create_key_topic, create_queue, create_transaction_topics,
+    enable_tiering,
 };
 use executor::FaultExecutor;
 use final_phase::{DEGRADED_HEAL_TIMEOUT, FinalPhase, HEAL_TIMEOUT};
@@ -202,7 +204,7 @@ async fn run_in(
     let client = Client::secured(addresses, TOPIC, source, REQUEST_TIMEOUT, security)?
         .with_keys(settings.workload.record_keys());
     let kafka = cluster.nodes.iter().map(|node| (node.site.id, node.site.kafka)).collect();
-    prepare_topics(settings.workload, &client).await?;
+    prepare_topics(settings.workload, &client, source).await?;
     if cluster.bucket.is_some() {
         enable_tiering(&client, settings.workload).await.map_err(io::Error::other)?;
     }
@@ -277,7 +279,11 @@ pub(crate) fn server_under_test(settings: &Settings) -> ServerUnderTest {
         flags: if settings.flags.is_empty() {
             let flags = if matches!(
                 settings.workload,
-                Workload::Compacted | Workload::Transactions | Workload::Queues | Workload::Schemas
+                Workload::Compacted
+                    | Workload::Transactions
+                    | Workload::Queues
+                    | Workload::Schemas
+                    | Workload::Keys
             ) || is_tiered
             {
                 COMPACTION_FLAGS
@@ -296,11 +302,16 @@ pub(crate) fn server_under_test(settings: &Settings) -> ServerUnderTest {
 }
 
 /// Creates and configures the topics that the workload needs.
-async fn prepare_topics(workload: Workload, client: &Client) -> io::Result<()> {
+async fn prepare_topics(
+    workload: Workload,
+    client: &Client,
+    source: Option<IpAddr>,
+) -> io::Result<()> {
     match workload {
         Workload::Compacted => enable_compaction(client).await,
         Workload::Transactions => create_transaction_topics(client).await.map_err(io::Error::other),
         Workload::Queues => create_queue(client).await.map_err(io::Error::other),
+        Workload::Keys => Box::pin(create_key_topic(client, source)).await,
         Workload::Log
         | Workload::Idempotent
         | Workload::Group

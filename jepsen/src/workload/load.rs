@@ -13,7 +13,8 @@ use tokio::time::Instant;
 use super::actor::Actor;
 use super::pace::OperationSchedule;
 use super::{
-    AdminWorker, Consumer, LoadConfig, Workload, Writer, growth, queues, schemas, transactions,
+    AdminWorker, Consumer, LoadConfig, Workload, Writer, growth, keys, queues, schemas,
+    transactions,
 };
 use crate::client::Client;
 use crate::history::Key;
@@ -84,6 +85,9 @@ impl Load {
         if config.workload == Workload::Schemas {
             schemas::start(config.seed, http, source, recorder, &mut tasks, &stop)?;
         }
+        if config.workload == Workload::Keys {
+            keys::start(config.seed, kafka, source, recorder, &mut tasks, &stop)?;
+        }
         Ok(Self { stop, tasks, values })
     }
 
@@ -107,7 +111,8 @@ fn role_of(workload: Workload, slot: u32) -> ClientRole {
         | Workload::Topics
         | Workload::Transactions
         | Workload::Queues
-        | Workload::Schemas => ClientRole::Write,
+        | Workload::Schemas
+        | Workload::Keys => ClientRole::Write,
     }
 }
 

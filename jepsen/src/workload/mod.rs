@@ -4,6 +4,7 @@ mod actor;
 mod admin_worker;
 mod consumer;
 mod growth;
+mod keys;
 mod load;
 mod pace;
 mod producer;
@@ -16,6 +17,7 @@ mod writer;
 use std::collections::BTreeSet;
 use std::fmt;
 
+pub(crate) use keys::{create_key_topic, read_keys};
 pub use load::Load;
 pub(crate) use pace::seeded_rng;
 pub use queues::{QueueClient, create_queue, drain_queue};
@@ -67,6 +69,9 @@ pub enum Workload {
     Queues,
     /// Clients append and read. Additional clients register, delete and look up schemas.
     Schemas,
+    /// Clients append and read. Additional clients read and conditionally write a few keys of a
+    /// topic of their own.
+    Keys,
 }
 
 impl fmt::Display for Workload {
@@ -80,6 +85,7 @@ impl fmt::Display for Workload {
             Self::Transactions => "transactions",
             Self::Queues => "queues",
             Self::Schemas => "schemas",
+            Self::Keys => "keys",
         })
     }
 }
@@ -107,7 +113,8 @@ impl Workload {
             | Self::Group
             | Self::Transactions
             | Self::Queues
-            | Self::Schemas => RetentionMode::UntilTrimmed,
+            | Self::Schemas
+            | Self::Keys => RetentionMode::UntilTrimmed,
         };
         if self == Self::Group {
             header.subscribed_by = SubscribedBy::Subscribe;

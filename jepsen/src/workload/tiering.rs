@@ -19,6 +19,7 @@ pub async fn enable_tiering(client: &Client, workload: Workload) -> Result<(), S
         Workload::Compacted => return Err("a compacted topic cannot be tiered".to_owned()),
         Workload::Transactions => topics.extend(client.transaction_topics()),
         Workload::Queues => topics.extend(client.queue_topics()),
+        Workload::Keys => topics.push(client.key_topic()),
         Workload::Log
         | Workload::Idempotent
         | Workload::Group
