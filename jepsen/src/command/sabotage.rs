@@ -99,6 +99,7 @@ fn run_trials(arguments: &Arguments) -> io::Result<Table> {
         Workload::Transactions,
         Workload::Queues,
         Workload::Schemas,
+        Workload::Keys,
     ];
     let controls = workloads.into_iter().map(|workload| BugSearch::Control(workload, &all));
     let bugs = trials.into_iter().map(BugSearch::Bug);

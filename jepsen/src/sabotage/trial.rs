@@ -126,6 +126,11 @@ const fn schemas(
     Trial { workload: Workload::Schemas, ..log(bug, acts, signs) }
 }
 
+/// Returns a trial without faults, in which the clients of a few keys race on their own.
+const fn keys(bug: &'static str, signs: &'static [Symptom]) -> Trial {
+    Trial { workload: Workload::Keys, partitions: 1, ..log(bug, &[], signs) }
+}
+
 /// Restarts that make every replica restore its checkpoint.
 const RESTARTS: &[(u64, Kind, u64)] =
     &[(8_000, Kind::RollingRestart, 300), (12_000, Kind::RollingRestart, 300)];
@@ -499,6 +504,11 @@ pub const TRIALS: &[Trial] = &[
         &[(2_000, Kind::IsolateLeader, 4_000)],
         &[Symptom::Anomaly(Name::LostSchema)],
     ),
+    keys(
+        "stale-key-index",
+        &[Symptom::Anomaly(Name::StaleKeyRead), Symptom::Anomaly(Name::BrokenCondition)],
+    ),
+    keys("condition-ignores-in-flight", &[Symptom::Anomaly(Name::BrokenCondition)]),
     idempotent("evict-without-add", &[OUTAGE], EVICTED_AND_LOST),
     idempotent("tier-not-checkpointed", &[OUTAGE], EVICTED_AND_LOST),
     transactions("upload-past-lso", &[OUTAGE], UNCOMMITTED),

@@ -166,8 +166,8 @@ bugs! {
     CompactionUndone    = "compaction-undone"     "the journal restores a lost segment as it was before its compaction";
     AppliedPastHole     = "applied-past-hole"     "a replica skips damaged entries, and does not apply them once they are healed";
     WriteCountsAsSynced = "write-counts-as-synced" "a write counts as covered by the sync that it overlaps";
-    StaleKeyIndex       = "stale-key-index"       "a lookup does not bring the index of keys up to the high watermark";
-    ConditionIgnoresInFlight = "condition-ignores-in-flight" "a condition on a key is checked without waiting for writes in flight";
+    StaleKeyIndex       = "stale-key-index"       "a lookup of a key does not bring the index up to the high watermark";
+    ConditionIgnoresInFlight = "condition-ignores-in-flight" "the condition on a key is checked without waiting for writes in flight";
 }
 
 impl Bug {
