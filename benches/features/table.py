@@ -7,6 +7,7 @@ from demo_cluster import BATCHES
 from . import (
     admin,
     groups,
+    keys,
     nodes,
     orders,
     queues,
@@ -27,6 +28,8 @@ REQUESTS = 20
 PARTITIONS = 20
 VERSIONS = 20
 
+OFFSET_READ = side(reads.positions, reads.seek_over_http, keys.LOOKUPS, by_time=False).named("a read by offset")
+HISTORY = side(keys.history).on(partitions=1)
 KAFKA_WRITE = side(writes.bulk, writes.kafka).named("Kafka produce")
 JSON_WRITE = side(writes.bulk, writes.http_json).named("HTTP produce of JSON")
 COMMAND_WRITE = side(writes.bulk, writes.command()).named("`ottla produce` of lines")
@@ -158,6 +161,12 @@ ROWS = [
     live("live/cli", readers.following_command),
     live("live/queue", queues.on_new_queue(queues.http_worker(queues.RECEIVE_MAX))),
     # One order in a hundred matches, unless the name says otherwise.
+    Row("keys/newest", 2 * RECORDS, side(keys.newest), OFFSET_READ, target=1.5),
+    Row("keys/newest-leader", 2 * RECORDS, side(keys.newest, "?read=leader"), OFFSET_READ),
+    Row("keys/newest-three-nodes", 2 * RECORDS, side(keys.newest).on(nodes=3, partitions=6), OFFSET_READ.on(nodes=3, partitions=6), target=1.5),
+    Row("keys/history", 2 * RECORDS, HISTORY, HISTORY.sized(RECORDS).named(f"among {RECORDS} records"), target=1.5),
+    Row("keys/conditional-put", REQUESTS, side(keys.put, True), side(keys.put, False).named("without a condition"), target=1.1),
+    Row("keys/indexed-write", 2 * RECORDS, side(keys.bulk, True), side(keys.bulk, False).named("without an index"), target=1.15),
     Row("search/text", 2 * RECORDS, TEXT_SEARCH, KAFKA_READ),
     Row("search/ignore-case", 2 * RECORDS, side(reads.search, "disputed", contains="DISPUTED", ignore_case="true"), TEXT_SEARCH),
     Row("search/one-key", 2 * RECORDS, side(reads.search, None, key=orders.key(0)), TEXT_SEARCH),

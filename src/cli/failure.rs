@@ -113,6 +113,12 @@ impl From<Error> for Failure {
                 Exit::Usage
             }
             Error::NotSent(_) | Error::Lost(_) | Error::Unreachable { .. } => Exit::Unavailable,
+            // A script repeats a conflict, which cannot help here.
+            Error::Refused { error, .. }
+                if error.error_code == protocol::ErrorKind::SplitKey.row().code =>
+            {
+                Exit::Failed
+            }
             Error::Refused { status, .. } => Exit::of_status(*status),
             Error::Unreadable(_) | Error::Invalid(_) | Error::Closed => Exit::Failed,
         };

@@ -39,7 +39,7 @@ fn a_key_is_read_written_and_followed_from_the_command_line() {
     for (args, exit, message) in [
         (stale.as_str(), 5, second["version"].as_str().unwrap()),
         ("delete t nobody --if-present", 5, "the key has no record"),
-        ("get t split", 5, "--partition"),
+        ("get t split", 1, "--partition"),
         ("get t nobody", 3, "has no value"),
         ("get missing ada", 3, "topic create missing"),
         ("get t ? --base64", 2, "is not base64"),

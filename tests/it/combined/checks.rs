@@ -2,7 +2,7 @@
 
 use super::Feature;
 use super::consumers::Read;
-use super::model::{At, Log, Write};
+use super::model::{At, Fate, Log, Page, Write};
 use super::world::{SEGMENT_BYTES, World, agree, read_whole_partition};
 use crate::harness::history::{History, is_saved};
 use crate::kafka::fetch_sessions::SessionReader;
@@ -11,6 +11,7 @@ use protocol::kafka::offset_for_leader_epoch::{
     OffsetForLeaderPartition, OffsetForLeaderTopic, Request,
 };
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 impl World {
     pub async fn check(&mut self) {
@@ -115,6 +116,7 @@ impl World {
                 page.start, log.trimmed
             ));
         }
+        self.check_keys(at, log, &page).await?;
         let offsets = page.offsets();
         let counts = self.source.get(&format!("/v1/topics/{}/counts", at.0)).await;
         if counts["partitions"][at.1]["records"] != offsets.len() {
@@ -129,6 +131,32 @@ impl World {
                 return Err(format!(
                     "{group} has committed {offset}, with a lag of {lag}: {row:?}"
                 ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the histories of a few keys have the committed records of `page`, and no others
+    /// before the first open transaction.
+    async fn check_keys(&self, at: At, log: &Log, page: &Page) -> Result<(), String> {
+        let (topic, partition) = at;
+        let open = log.writes.iter().find(|write| write.fate == Fate::Open);
+        let is_stable =
+            |it: &&Value| open.is_none_or(|open| it["offset"].as_u64() < Some(open.offset));
+        let keys: BTreeSet<&str> = log.writes.iter().map(|write| write.key.as_str()).collect();
+        for (node, key) in (0..self.source.cluster.nodes.len()).zip(keys) {
+            let query = format!("partition={partition}&read=leader&max_records=10000");
+            let line = format!("GET topics/{topic}/keys/{key}/records?{query}");
+            let (status, history) = self.send(node, &line, None, &Value::Null).await;
+            assert_eq!(status, 200, "{line}: {history}");
+            let records = history["records"].as_array().unwrap();
+            for record in records {
+                assert_eq!(log.write_of(at, record).fate, Fate::Committed, "{line}: {record}");
+            }
+            let expected = page.records.iter().filter(|record| record["key"] == key);
+            let count = if history["next"].is_null() { usize::MAX } else { records.len() };
+            if !records.iter().filter(is_stable).eq(expected.take(count)) {
+                return Err(format!("{line} differs from {:?}: {history}", page.offsets()));
             }
         }
         Ok(())

@@ -31,6 +31,26 @@ const TRIGGERED_ELSEWHERE: &[(ErrorKind, &str, &str)] = &[
         "an_authenticated_user_is_authorized_according_to_the_acls",
     ),
     (
+        ErrorKind::UnknownKey,
+        "tests/it/http/keys.rs",
+        "a_write_takes_effect_only_if_its_condition_holds",
+    ),
+    (
+        ErrorKind::VersionMismatch,
+        "tests/it/http/keys.rs",
+        "a_write_takes_effect_only_if_its_condition_holds",
+    ),
+    (
+        ErrorKind::SplitKey,
+        "tests/it/http/keys.rs",
+        "a_key_is_found_in_any_partition_and_refused_in_two",
+    ),
+    (
+        ErrorKind::UndecidedKey,
+        "tests/it/http/keys.rs",
+        "only_a_transaction_that_has_written_the_key_delays_it",
+    ),
+    (
         ErrorKind::Unconfirmed,
         "tests/it/http/defaults.rs",
         "a_poll_or_commit_that_confirms_nothing_is_refused_with_the_url_to_use",

@@ -12,6 +12,7 @@ pub mod groups;
 pub mod idempotence;
 pub mod isolation;
 pub mod key_window;
+mod keys;
 pub mod lost_responses;
 pub mod mistakes;
 pub mod native;

@@ -114,6 +114,7 @@ fn each_operation_documents_every_status_in_the_error_table() {
 async fn every_write_evaluates_a_precondition_or_refuses_it() {
     let (cluster, client) = start_one_node("0", 1).await;
     let parameter = Regex::new(r"\{[^}]*\}").unwrap();
+    client.produce_records("0", &[json!({ "key": "0", "value": "v" })]).await;
     let mut evaluated = 0;
     for (method, path, operation) in operations(&openapi()) {
         let is_poll = path.contains("{group}") && path.ends_with("/records");
@@ -122,12 +123,15 @@ async fn every_write_evaluates_a_precondition_or_refuses_it() {
         }
         let line =
             format!("{} {}?partition=0", method.to_uppercase(), parameter.replace_all(&path, "0"));
+        let is_key = path.contains("{key}");
+        let has_body = !(is_key && method == "delete");
+        let body = if has_body { json!({"records": [{"value": "v"}]}) } else { Value::Null };
         for (name, value) in [
-            ("If-Match", "\"999\""),
+            ("If-Match", if is_key { "\"00000000.0.999\"" } else { "\"999\"" }),
             ("If-None-Match", "*"),
             ("If-Unmodified-Since", "Thu, 01 Jan 1970 00:00:00 GMT"),
         ] {
-            let request = client.line(&line, &json!({"records": [{"value": "v"}]}));
+            let request = client.line(&line, &body);
             let (status, body) = send(request.header(name, value)).await;
             let mut parameters = operation["parameters"].as_array().into_iter().flatten();
             if parameters.any(|it| it["name"] == name) {
@@ -140,8 +144,8 @@ async fn every_write_evaluates_a_precondition_or_refuses_it() {
             }
         }
     }
-    assert_eq!(evaluated, 2);
-    assert_eq!(client.json("/v1/topics/0").await["partitions"][0]["high_watermark"], 0);
+    assert_eq!(evaluated, 8);
+    assert_eq!(client.json("/v1/topics/0").await["partitions"][0]["high_watermark"], 1);
     cluster.stop().await;
 }
 
@@ -275,6 +279,11 @@ const REQUESTS: &[(&str, &str, &str, u16)] = &[
     ("GET /v1/groups/{group}/records?topics=t", "accept: text/event-stream", "", 200),
     ("POST /v1/transactions", "idempotency-key: k", RECORDS, 200),
     ("POST /v1/transactions", "idempotency-key: k", RECORDS, 200),
+    ("PUT /v1/topics/{topic}/keys/{key}", "idempotency-key: p", "v", 200),
+    ("PUT /v1/topics/{topic}/keys/{key}", "idempotency-key: p", "v", 200),
+    ("PUT /v1/topics/{topic}/keys/{key}", "if-none-match: *", "v", 412),
+    ("GET /v1/topics/{topic}/keys/{key}", "accept: application/octet-stream", "", 200),
+    ("GET /v1/topics/{topic}/keys/{key}/records", "", "", 200),
     ("GET /metrics", "", "", 200),
 ];
 const RECORDS: &str = r#"{"records":[{"topic":"t","partition":0,"key":" k"}]}"#;

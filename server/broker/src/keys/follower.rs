@@ -57,9 +57,9 @@ impl KeyFollower {
         Self { keys: Arc::clone(keys), topic, selector, subscription, covered, unchecked, reads: 0 }
     }
 
-    /// Moves the positions past offsets that are known to have no wanted record. Then returns a page
-    /// from one of them, with its index, or `None` at `deadline`. A page ends with a hole if its last
-    /// record is not the last one examined.
+    /// Moves the positions past offsets that are known to have no wanted record. Then returns a
+    /// page from one of them, with its index, or `None` at `deadline`. A page ends with a hole if
+    /// its last record is not the last one examined.
     pub async fn next(
         &mut self,
         positions: &mut [StreamPosition],

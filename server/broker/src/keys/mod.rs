@@ -129,7 +129,7 @@ impl Keys {
             |topic: Result<Arc<Topic>, Error>| topic.ok().map(|it| (it.id, it.partition_count()));
         loop {
             // The topic may have been created, replaced or extended unknown to this node.
-            let round = async { Box::pin(self.cluster.current_image(deadline)).await.map(drop) };
+            let round = self.catch_up_with_controller(deadline);
             let confirmed = async {
                 if lookup == Lookup::Leader {
                     return Ok(());
@@ -145,6 +145,17 @@ impl Keys {
             confirmed?;
             if shape(seen) == shape(topic()) {
                 return found;
+            }
+        }
+    }
+
+    /// The call changes nothing, so it is repeated if a failover leaves its outcome unknown.
+    async fn catch_up_with_controller(&self, deadline: Instant) -> Result<(), Error> {
+        loop {
+            match Box::pin(self.cluster.current_image(deadline)).await {
+                Err(error)
+                    if error.kind == ErrorKind::OutcomeUnknown && Instant::now() < deadline => {}
+                result => return result.map(drop),
             }
         }
     }
@@ -168,9 +179,12 @@ impl Keys {
         let call =
             QueryKey { query, freshness, waits: lookup != Lookup::Partition, others: Vec::new() };
         let mut pages = self.query_all(name, &partitions, &call, deadline).await?;
-        let is_complete =
-            topic.settings.cleaning().is_none() && pages.values().all(|page| page.is_complete);
-        let has_key = |page: &KeyPage| !page.records.is_empty() || page.undecided.is_some();
+        let is_stray = |page: &KeyPage| page.records.first().is_some_and(|it| it.is_stray);
+        let is_complete = topic.settings.cleaning().is_none()
+            && pages.values().all(|page| page.is_complete && !is_stray(page));
+        let has_key = |page: &KeyPage| {
+            (!page.records.is_empty() && !is_stray(page)) || page.undecided.is_some()
+        };
         let holders: Vec<u32> = pages.iter().filter(|it| has_key(it.1)).map(|it| *it.0).collect();
         let partition = match holders.as_slice() {
             [] => partition.unwrap_or_else(|| Murmur2.partition(key, topic.partition_count())),
@@ -247,9 +261,10 @@ impl Keys {
 
 fn split_key(KeyAddress { topic, key, .. }: &KeyAddress, partitions: &[u32]) -> Error {
     let message = format!(
-        "key {} has records in the partitions {partitions:?} of topic {topic}, which do not order \
-         them; its writers use different partitioners, or partitions were added. Choose one with \
-         the parameter partition",
+        "key {} has records in the partitions {partitions:?} of topic {topic}, so none is known to \
+         be the newest. Partitions were added, or its writers partition differently; librdkafka \
+         needs partitioner=murmur2_random. Choose one with ?partition=N, and DELETE the key in the \
+         others with the header Record-Header-Ottla-Stray: true",
         quote_key(key)
     );
     Error::new(ErrorKind::SplitKey, message)

@@ -4,18 +4,20 @@
 //!   budgets        the limit, and the size of every cache and buffer that follows from it
 //!   reads          the turns in which reads get memory
 //!   decompression  the memory of batches while their records are examined
+//!   index_budget   the share of each index of record keys
 //! ```
 
 mod budgets;
 pub mod decompression;
+mod index_budget;
 mod reads;
 
 pub use budgets::{LimitSource, MemoryBudgets, MemoryLimit, REPLICA_BYTES};
+pub use index_budget::IndexBudget;
 pub use reads::{ReadMemory, attach, memory_of};
 
 use crate::client_limits::MemoryPool;
 use crate::key_archive::IndexMemory;
-use crate::record_keys::IndexBudget;
 use std::sync::Arc;
 use storage::MemoryPart;
 

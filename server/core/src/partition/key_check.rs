@@ -1,7 +1,7 @@
 //! Checks the conditions of an append on its partition's leader.
 //!
 //! ```text
-//!   look up each key ──► lock the keys ──► recognize a retry ──► append lock ──► look up what is new
+//!   look up the keys ──► lock them ──► recognize a retry ──► append lock ──► look up what is new
 //! ```
 //!
 //! The first lookups may wait for the index, the disk or a transaction, and hold nothing. The last

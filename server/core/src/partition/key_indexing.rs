@@ -6,7 +6,8 @@
 use super::isolation::{ReadView, hide_batches};
 use super::{Partition, PartitionReadError, end_offset};
 use crate::client_limits::MemoryReservation;
-use crate::record_keys::{IndexBudget, KeyIndex, KeyIndexes, StoredRun};
+use crate::memory::IndexBudget;
+use crate::record_keys::{KeyIndex, KeyIndexes, StoredRun};
 use crate::tasks::blocking;
 use protocol::api::Isolation;
 use protocol::batch::RecordBatch;

@@ -70,7 +70,8 @@ impl FromStr for KeyVersion {
             })
         };
         parse().filter(|version| version.to_string() == bare).ok_or_else(|| {
-            let message = format!("{text:?} is not a version; use the ETag of the key");
+            let message =
+                format!("{bare:?} is neither the ETag of a key nor the `next` of its history");
             Error::new(ErrorKind::InvalidRequest, message)
         })
     }
@@ -82,15 +83,14 @@ impl Expected {
         if_match: Option<&str>,
         if_none_match: Option<&str>,
     ) -> Result<Option<Self>, Error> {
+        let invalid = |message| Err(Error::new(ErrorKind::InvalidRequest, message));
         match (if_match, if_none_match) {
             (None, None) => Ok(None),
             (Some("*"), None) => Ok(Some(Self::Present)),
             (Some(version), None) => Ok(Some(Self::Version(version.parse()?))),
             (None, Some("*")) => Ok(Some(Self::Absent)),
-            (_, Some(_)) => Err(Error::new(
-                ErrorKind::InvalidRequest,
-                "a write has one condition: that it matches a version or *, or that none matches *",
-            )),
+            (None, Some(_)) => invalid("If-None-Match, or if_none_match, must be * in a write"),
+            (Some(_), Some(_)) => invalid("a key has either If-Match or If-None-Match, not both"),
         }
     }
 

@@ -7,10 +7,9 @@
 //! The parts cover consecutive offsets, so a lookup visits them from one end and stops early. Runs
 //! of similar size are merged, which keeps their number logarithmic.
 
-use super::indexes::{IndexBudget, RECENT_ENTRY_BYTES};
 use super::run::{Access, Coverage, Entry, Run};
 use super::select::Order;
-use crate::memory::decompression;
+use crate::memory::{IndexBudget, decompression};
 use parking_lot::Mutex;
 use protocol::batch::{Compression, RecordBatch};
 use std::cmp::Reverse;
@@ -251,8 +250,8 @@ impl KeyIndex {
     fn change(&self, change: impl FnOnce(&mut Parts)) {
         let mut parts = self.parts.lock();
         change(&mut parts);
-        let fences: usize = parts.runs.iter().map(|run| run.memory()).sum();
-        let bytes = fences + parts.recent.len() * RECENT_ENTRY_BYTES;
+        let fences: usize = parts.runs.iter().map(|run| run.fences()).sum();
+        let bytes = IndexBudget::memory_of(parts.recent.len(), fences);
         self.budget.bytes.fetch_add(bytes, Ordering::Relaxed);
         self.budget
             .bytes

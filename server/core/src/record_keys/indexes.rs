@@ -1,35 +1,18 @@
-//! The replicas of a node that keep an index, and the memory that the indexes share.
+//! The replicas of a node that keep an index.
 
-use super::run::ENTRY_BYTES;
+use crate::memory::IndexBudget;
 use parking_lot::Mutex;
 use raft::GroupId;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use storage::MemoryPart;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// The memory of an entry that is not in a run yet.
-pub(super) const RECENT_ENTRY_BYTES: usize = 32;
-/// The bounds of the number of such entries in one index.
-const RECENT_ENTRIES: (usize, usize) = (32, 65_536);
-/// The number of runs among which an index divides its memory for fences.
-const EXPECTED_RUNS: usize = 16;
-const FENCES_MAX: usize = 4096;
 /// The minimum interval at which a leader tells its followers that an index is in use.
 const ANNOUNCEMENT_INTERVAL: Duration = Duration::from_mins(1);
-
-/// The memory of all indexes. Each gets an equal share, half for recent entries and half for runs.
-#[derive(Debug)]
-pub struct IndexBudget {
-    bytes_max: usize,
-    pub(super) indexes: AtomicUsize,
-    pub(super) bytes: AtomicUsize,
-}
 
 /// The indexes of a node.
 pub struct KeyIndexes {
@@ -44,28 +27,6 @@ struct Use {
     at: Instant,
     announced_at: Option<Instant>,
     is_announced: bool,
-}
-
-impl IndexBudget {
-    pub fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, indexes: AtomicUsize::new(0), bytes: AtomicUsize::new(0) }
-    }
-
-    pub fn usage(&self) -> MemoryPart {
-        MemoryPart::new("record_keys", self.bytes.load(Ordering::Relaxed), self.bytes_max)
-    }
-
-    pub(super) fn recent_entries_max(&self) -> usize {
-        (self.half_share() / RECENT_ENTRY_BYTES).clamp(RECENT_ENTRIES.0, RECENT_ENTRIES.1)
-    }
-
-    pub(super) fn fences_max(&self) -> usize {
-        (self.half_share() / EXPECTED_RUNS / ENTRY_BYTES).min(FENCES_MAX)
-    }
-
-    fn half_share(&self) -> usize {
-        self.bytes_max / 2 / self.indexes.load(Ordering::Relaxed).max(1)
-    }
 }
 
 impl KeyIndexes {

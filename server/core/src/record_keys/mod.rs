@@ -1,7 +1,7 @@
 //! Finds the records of a key in one replica, and describes conditions on keys.
 //!
 //! ```text
-//!   indexes    which replicas of a node have an index, and the memory that these share
+//!   indexes    which replicas of a node have an index
 //!   index      the offsets of each key's hash: recent ones in memory, all others in runs
 //!   run        a sorted file of such entries
 //!   select     cuts the wanted records out of a batch
@@ -25,7 +25,7 @@ mod select;
 
 pub use condition::{CONDITIONS_MAX, Expected, KEY_BYTES_MAX, KeyCondition, KeyVersion, quote_key};
 pub(crate) use index::{KeyIndex, StoredRun};
-pub use indexes::{IndexBudget, KeyIndexes};
+pub use indexes::KeyIndexes;
 pub(crate) use locks::KeyLock;
 pub(crate) use run::Access;
 pub use select::{KeyRecord, KeySelector, Order, Selection};

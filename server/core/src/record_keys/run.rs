@@ -21,7 +21,7 @@ use storage::disk::{Disk, DiskFile, RealDisk};
 /// The hash of a record's key, and its offset.
 pub(super) type Entry = (u64, u64);
 
-pub(super) const ENTRY_BYTES: usize = 16;
+const ENTRY_BYTES: usize = 16;
 const BLOCK_ENTRIES: usize = 255;
 const BLOCK_BYTES: usize = 4096;
 const CHECKED_BYTES: usize = BLOCK_BYTES - 4;
@@ -64,7 +64,7 @@ pub(super) struct Run {
 }
 
 /// Reads the entries of a run by their number, and keeps the blocks of its last read.
-pub(super) struct Reader<'a> {
+struct Reader<'a> {
     run: &'a Run,
     access: Access,
     chunk_blocks: usize,
@@ -150,8 +150,8 @@ impl Run {
         self.footer.entries
     }
 
-    pub(super) fn memory(&self) -> usize {
-        self.footer.fences.len() * ENTRY_BYTES
+    pub(super) fn fences(&self) -> usize {
+        self.footer.fences.len()
     }
 
     /// Returns all entries in order.

@@ -9,6 +9,9 @@ use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 
+/// The header of a tombstone which says that its key belongs to another partition.
+const STRAY_HEADER: &str = "ottla-stray";
+
 /// The keys whose records are wanted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeySelector {
@@ -28,6 +31,8 @@ pub enum Order {
 pub struct KeyRecord {
     pub offset: u64,
     pub is_tombstone: bool,
+    /// Whether it is a tombstone that gives up its key in this partition.
+    pub is_stray: bool,
     /// A batch of only this record. It travels after the control part of a reply.
     #[serde(skip)]
     pub bytes: Bytes,
@@ -127,7 +132,13 @@ impl Selection {
             let only = batch.excerpt(record.offset, [EncodedRecord::shared(&record)].iter());
             let (offset, is_tombstone) = (record.offset.cast_unsigned(), record.value.is_none());
             self.bytes_left = self.bytes_left.saturating_sub(only.bytes().len());
-            self.records.push(KeyRecord { offset, is_tombstone, bytes: only.into_bytes() });
+            let is_stray = is_tombstone && record.headers().any(|(name, _)| name == STRAY_HEADER);
+            self.records.push(KeyRecord {
+                offset,
+                is_tombstone,
+                is_stray,
+                bytes: only.into_bytes(),
+            });
             if self.room() == 0 {
                 self.pass(offset..offset + 1);
                 return Ok(());

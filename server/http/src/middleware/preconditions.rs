@@ -31,7 +31,8 @@ pub(super) fn check(request: &Request) -> Result<(), Error> {
     let Some(name) = unsupported(method, route.as_str(), request.headers()) else { return Ok(()) };
     let message = format!(
         "{method} {} cannot evaluate the header {name}, so nothing was changed; only an \
-         append to one partition, such as POST {APPEND}, evaluates one If-Match, and a write to {KEY} one If-Match or If-None-Match",
+         append to one partition, such as POST {APPEND}, evaluates one If-Match, and a \
+         write to {KEY} one If-Match or If-None-Match",
         request.uri().path()
     );
     Err(Error::new(ErrorKind::InvalidRequest, message))

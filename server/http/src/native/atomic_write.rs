@@ -3,6 +3,7 @@
 //!
 //! The whole body is parsed and authorized before the transaction begins.
 
+use super::conditions::Conditions;
 use super::groups::{CommitIn, validate_offsets};
 use super::produce::{DUPLICATE, parse_compression};
 use crate::auth::RequestPrincipal;
@@ -19,19 +20,16 @@ use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
+use protocol::TopicName;
 use protocol::api::TransactionReceipt;
 use protocol::batch::Compression;
-use protocol::{PartitionId, TopicName};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
-use server_broker::{Append, AtomicWrite, CommitOffsets, Idempotence, KeyAddress, RequestKey};
+use server_broker::{Append, AtomicWrite, CommitOffsets, Idempotence, RequestKey};
 use server_core::client_limits::block_if_large;
 use server_core::coordinator::{Committer, GroupName, MemberId};
 use server_core::error::{Error, ErrorKind};
-use server_core::fan_out::join_all;
-use server_core::record_keys::{CONDITIONS_MAX, Expected, quote_key};
 use server_core::security::Operation;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -99,14 +97,6 @@ struct TopicAppends<'a, 'c, 'p> {
     conditions: &'c mut Conditions,
 }
 
-/// The conditions of a request, by topic and key. The first parse collects them. Their partitions
-/// are then looked up, and a second parse sends the records of their keys there.
-#[derive(Default)]
-struct Conditions {
-    by_key: BTreeMap<(TopicName, Bytes), (Expected, Option<PartitionId>)>,
-    are_placed: bool,
-}
-
 /// Appends records to several topics and commits the offsets of a group, atomically.
 ///
 /// After a 200 response everything is committed. After an error whose `outcome` is `unknown`,
@@ -153,11 +143,11 @@ pub(super) async fn write(
                 parse(&state, &mut caller, encoder, request, &received.bytes)
             })
             .await;
-        if parsed.is_err() || conditions.by_key.is_empty() || conditions.are_placed {
+        if parsed.is_err() || conditions.is_settled() {
             break parsed;
         }
         drop(parsed);
-        if let Err(error) = Box::pin(conditions.place(&state)).await {
+        if let Err(error) = Box::pin(conditions.advance(&state)).await {
             break Err(error);
         }
     };
@@ -306,53 +296,8 @@ impl TopicAppends<'_, '_, '_> {
                 entry.insert(append)
             }
         };
-        if let Some(expected) = record.expected.filter(|_| !self.conditions.are_placed) {
-            self.conditions.add(append, record, expected)?;
-        }
+        self.conditions.observe(append, record)?;
         encoder.push(&IncomingRecord { expected: None, ..*record }, append)
-    }
-}
-
-impl Conditions {
-    fn add(
-        &mut self,
-        append: &Append<'_>,
-        record: &IncomingRecord<'_>,
-        expected: Expected,
-    ) -> Result<(), Error> {
-        let key = record.sorted_key(append).or_else(|| record.key.map(<[u8]>::to_vec));
-        let key = Bytes::from(key.ok_or_else(|| invalid("a condition needs a `key`"))?);
-        let condition = (expected, record.partition.map(PartitionId));
-        let entry = self.by_key.entry((append.topic_name().clone(), key.clone()));
-        if *entry.or_insert(condition) != condition {
-            return Err(invalid(&format!("key {} has two different conditions", quote_key(&key))));
-        }
-        if self.by_key.len() > CONDITIONS_MAX {
-            let message = format!("more than {CONDITIONS_MAX} conditions in one transaction");
-            return Err(Error::new(ErrorKind::BodyTooLarge, message));
-        }
-        Ok(())
-    }
-
-    async fn place(&mut self, state: &HttpState) -> Result<(), Error> {
-        let mut lookups = Vec::new();
-        for ((topic, key), (_, partition)) in self.by_key.clone() {
-            let address = KeyAddress { topic, key, partition };
-            lookups.push(async move { state.broker.keys().partition_for(&address).await });
-        }
-        for ((_, partition), found) in self.by_key.values_mut().zip(join_all(lookups).await) {
-            *partition = Some(found?);
-        }
-        self.are_placed = true;
-        Ok(())
-    }
-
-    fn apply(&self, append: &mut Append<'_>) {
-        for ((topic, key), (expected, partition)) in &self.by_key {
-            if let Some(partition) = partition.filter(|_| topic == append.topic_name()) {
-                append.place(key.clone(), partition, Some(*expected));
-            }
-        }
     }
 }
 

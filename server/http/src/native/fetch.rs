@@ -319,8 +319,10 @@ fn preferred_replica(state: &HttpState, node: NodeId) -> Option<(HeaderName, Hea
 /// tag.
 pub(super) fn with_etag(mut response: Response, etag: &str, headers: &HeaderMap) -> Response {
     let etag_matches = headers.get(header::IF_NONE_MATCH).and_then(|value| value.to_str().ok());
+    // A proxy that compresses a response weakens its tag.
+    let is_match = |tag: &str| tag == "*" || tag.trim_start_matches("W/") == etag;
     let etag_matches =
-        etag_matches.is_some_and(|tags| tags.split(',').any(|candidate| candidate.trim() == etag));
+        etag_matches.is_some_and(|tags| tags.split(',').map(str::trim).any(is_match));
     if let Ok(etag) = HeaderValue::from_str(etag) {
         response.headers_mut().insert(header::ETAG, etag);
     }

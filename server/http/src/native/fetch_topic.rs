@@ -119,11 +119,18 @@ impl TopicParams {
             (None, None) | (Some(_), Some(_)) => return invalid("pass one of key and key_prefix"),
         };
         if follow::requested_framing(media, self.follow)?.is_none() {
-            return invalid("key and key_prefix apply to streams; …/keys/{key}/records has pages");
+            return invalid(
+                "key and key_prefix need Accept: text/event-stream, or NDJSON with follow=true; \
+                 …/keys/{key}/records has pages",
+            );
         }
         if self.isolation == Some(Isolation::Uncommitted) || self.rack.is_some() {
+            return invalid("key and key_prefix exclude isolation=uncommitted and rack");
+        }
+        // The parser of queries puts this in place of invalid bytes.
+        if text.contains(char::REPLACEMENT_CHARACTER) {
             return invalid(
-                "a stream of keys has committed records from leaders, and takes no rack",
+                "the key is not UTF-8, or has U+FFFD; pass it with key_encoding=base64",
             );
         }
         let bytes = self.key_encoding.unwrap_or_default().decode(text)?;

@@ -10,6 +10,7 @@ mod claims;
 mod cluster;
 mod cluster_config;
 mod comparison;
+mod conditions;
 mod config;
 mod copy;
 mod counts;

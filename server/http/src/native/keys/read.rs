@@ -108,6 +108,7 @@ struct HistoryEnd {
 
 /// A page of a key's history.
 #[derive(Serialize, ToSchema)]
+#[allow(dead_code, reason = "only the OpenAPI description uses it")]
 struct KeyHistory {
     /// The records, including tombstones.
     records: Vec<shape::Fetched>,
@@ -232,7 +233,9 @@ pub(super) async fn history(
     buf.put_slice(fields.replacen('{', "],", 1).as_bytes());
     let mut response = json(buf.finish());
     incarnation.add_header(response.headers_mut());
-    version.into_iter().for_each(|version| add_version(response.headers_mut(), version));
+    if let Some(version) = version {
+        add_version(response.headers_mut(), version);
+    }
     Ok(response)
 }
 

@@ -58,8 +58,9 @@ struct KeyBody<'a> {
 /// Sets the value of a key.
 ///
 /// The body is the value, whatever its content type. With `If-Match` or `If-None-Match`, the record
-/// is appended only if the condition holds; otherwise the response is 412, with the current version.
-/// Send an `Idempotency-Key` too, so that a retry does not conflict with its own first attempt.
+/// is appended only if the condition holds; otherwise the response is 412, with the current
+/// version. Send an `Idempotency-Key` too, so that a retry does not conflict with its own first
+/// attempt.
 #[openapi_macros::operation(
     put, path = "/v1/topics/{topic}/keys/{key}", tag = "records",
     params(
@@ -207,7 +208,9 @@ impl BodyFormat for KeyBody<'_> {
         let parse = |encoder: &mut Encoder<'_>| {
             append.clear();
             let push = |record: IncomingRecord<'_>| {
-                if record.decoded_key.is_some() || record.key.is_some_and(|key| key != self.key) {
+                let sorted = record.sorted_key(&append);
+                let own_key = sorted.as_deref().or(record.key);
+                if record.decoded_key.is_some() || own_key.is_some_and(|key| key != self.key) {
                     let message = "its key differs from the one in the path";
                     return Err(Error::new(ErrorKind::InvalidRequest, message));
                 }

@@ -1,0 +1,130 @@
+//! The conditions of a transaction, and the partitions of the keys that it writes.
+//!
+//! In a topic with a condition, every record goes to the partition that already has its key. A body
+//! with conditions is therefore parsed three times: for those topics, for their keys, and after the
+//! keys have been looked up. Any other body is parsed once.
+
+use crate::codec::record::IncomingRecord;
+use crate::state::HttpState;
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use protocol::{PartitionId, TopicName};
+use server_broker::{Append, KeyAddress};
+use server_core::error::{Error, ErrorKind};
+use server_core::fan_out::FanOut;
+use server_core::record_keys::{CONDITIONS_MAX, Expected, quote_key};
+use std::collections::BTreeMap;
+
+/// The maximum number of keys that are looked up for one transaction.
+const KEYS_MAX: usize = 1000;
+/// The maximum number of concurrent lookups.
+const LOOKUPS_MAX: usize = 16;
+
+#[derive(Default)]
+pub(super) struct Conditions {
+    topics: BTreeMap<TopicName, BTreeMap<Bytes, WrittenKey>>,
+    pass: Pass,
+    keys: usize,
+    expectations: usize,
+}
+
+/// What the next parse of the body finds.
+#[derive(Default, PartialEq, Eq)]
+enum Pass {
+    #[default]
+    Topics,
+    Keys,
+    Records,
+}
+
+#[derive(Default)]
+struct WrittenKey {
+    expected: Option<Expected>,
+    partition: Option<PartitionId>,
+}
+
+impl Conditions {
+    /// Returns whether the last parse has put every record into its partition.
+    pub(super) fn is_settled(&self) -> bool {
+        self.topics.is_empty() || self.pass == Pass::Records
+    }
+
+    /// Prepares the next parse.
+    pub(super) async fn advance(&mut self, state: &HttpState) -> Result<(), Error> {
+        if self.pass == Pass::Topics {
+            self.pass = Pass::Keys;
+            return Ok(());
+        }
+        let mut lookups = Vec::new();
+        for (topic, keys) in &self.topics {
+            for (key, WrittenKey { partition, .. }) in keys {
+                let address =
+                    KeyAddress { topic: topic.clone(), key: key.clone(), partition: *partition };
+                lookups.push(async move { state.broker.keys().partition_for(&address).await });
+            }
+        }
+        let mut found = stream::iter(lookups).in_order(LOOKUPS_MAX);
+        for keys in self.topics.values_mut() {
+            for written in keys.values_mut() {
+                written.partition = found.next().await.transpose()?;
+            }
+        }
+        self.pass = Pass::Records;
+        Ok(())
+    }
+
+    /// Gives a new append the partitions and the conditions of its keys, once they are known.
+    pub(super) fn apply(&self, append: &mut Append<'_>) {
+        let keys = self.topics.get(append.topic_name()).filter(|_| self.pass == Pass::Records);
+        for (key, written) in keys.into_iter().flatten() {
+            if let Some(partition) = written.partition {
+                append.place(key.clone(), partition, written.expected);
+            }
+        }
+    }
+
+    /// Takes from a record what the current parse looks for.
+    pub(super) fn observe(
+        &mut self,
+        append: &Append<'_>,
+        record: &IncomingRecord<'_>,
+    ) -> Result<(), Error> {
+        match self.pass {
+            Pass::Topics if record.expected.is_some() && record.key.is_none() => {
+                Err(Error::new(ErrorKind::InvalidRequest, "a condition needs a `key`"))
+            }
+            Pass::Topics if record.expected.is_some() => {
+                self.topics.entry(append.topic_name().clone()).or_default();
+                Ok(())
+            }
+            Pass::Keys if record.expected.is_some() || record.partition.is_none() => {
+                self.add(append, record)
+            }
+            Pass::Topics | Pass::Keys | Pass::Records => Ok(()),
+        }
+    }
+
+    fn add(&mut self, append: &Append<'_>, record: &IncomingRecord<'_>) -> Result<(), Error> {
+        let Some((keys, key)) = self.topics.get_mut(append.topic_name()).zip(record.key) else {
+            return Ok(());
+        };
+        let key = Bytes::from(record.sorted_key(append).unwrap_or_else(|| key.to_vec()));
+        self.keys += usize::from(!keys.contains_key(&key));
+        let written = keys.entry(key.clone()).or_default();
+        if let Some(expected) = record.expected {
+            self.expectations += usize::from(written.expected.is_none());
+            if *written.expected.get_or_insert(expected) != expected {
+                let message = format!("key {} has two different conditions", quote_key(&key));
+                return Err(Error::new(ErrorKind::InvalidRequest, message));
+            }
+            written.partition = written.partition.or(record.partition.map(PartitionId));
+        }
+        if self.expectations > CONDITIONS_MAX || self.keys > KEYS_MAX {
+            let message = format!(
+                "a transaction may have {CONDITIONS_MAX} conditions, and {KEYS_MAX} keys in their topics"
+            );
+            return Err(Error::new(ErrorKind::BodyTooLarge, message));
+        }
+        Ok(())
+    }
+}
