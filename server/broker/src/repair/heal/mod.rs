@@ -119,11 +119,11 @@ impl Repairs {
         if wait.is_err() || replica.log().known_damage() != found {
             *repairs += 1;
             state.counts.forget_all();
-            self.replicas.remove_key_index(group).await?;
             state.set_compaction_progress(Progress::load(
                 replica.log(),
                 replica.member().incarnation,
             )?);
+            self.replicas.remove_key_index(group).await?;
         }
         wait
     }
