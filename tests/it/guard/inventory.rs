@@ -95,6 +95,9 @@ const ROUTES: &[(Class, &[&str])] = &[
             "PUT /v1/topics/{topic}",
             "POST /v1/topics/{topic}/records",
             "POST /v1/topics/{topic}/partitions/{partition}/records",
+            "PUT /v1/topics/{topic}/keys/{key}",
+            "DELETE /v1/topics/{topic}/keys/{key}",
+            "POST /v1/topics/{topic}/keys/{key}/records",
             "POST /v1/transactions",
             "POST /v3/clusters/{cluster}/topics",
             "POST /v3/clusters/{cluster}/topics/{topic}/records",
@@ -314,6 +317,9 @@ const COMMANDS: &[(Class, &[&str])] = &[
             "topic describe",
             "consume",
             "search",
+            "key get",
+            "key history",
+            "key follow",
             "group list",
             "group describe",
             "queue list",
@@ -358,7 +364,10 @@ const COMMANDS: &[(Class, &[&str])] = &[
             "version",
         ],
     ),
-    (Harmless("only adds"), &["topic create", "produce", "queue create", "schema register"]),
+    (
+        Harmless("only adds"),
+        &["topic create", "produce", "key put", "key delete", "queue create", "schema register"],
+    ),
     (
         Harmless("delivers jobs, or decides about those that it names"),
         &[
