@@ -232,8 +232,11 @@ impl World {
                 let mut page =
                     read_whole_partition(target, *at).await.ok_or("the partition is missing")?;
                 apply_tombstones(&mut page);
+                // A copy cannot know an open transaction whose records expired before it came.
+                let mut known = log.clone();
+                known.writes.retain(|it| it.fate != Fate::Open || it.offset >= page.start);
                 for record in &page.records {
-                    log.assert_readable(*at, record);
+                    known.assert_readable(*at, record);
                     let is_late = until.is_some() && record["timestamp"].as_i64() >= until;
                     assert!(!is_late, "{at:?}: {record} is restored");
                 }
