@@ -89,6 +89,10 @@ for (const [route, item] of Object.entries(api.paths)) {
   const path = route.replace('/consumers/{group}', '/consumers/v2').replace(/{(\w+)}/g, (_, name) => String(names[name] ?? 't'))
   if (item.get && !item.get.requestBody) await send(`GET ${path}`)
 }
+await send('PUT /v1/topics/t/keys/k', { a: 1 }, 'application/octet-stream')
+await send('POST /v1/topics/t/keys/k/records', { records: [{ value: 2 }] })
+for (const path of ['k', 'k?decode=json', 'k/records?max_records=1']) await send(`GET /v1/topics/t/keys/${path}`)
+await send('DELETE /v1/topics/t/keys/k')
 await send('GET /v1/topics/t/partitions/0/consumers?offset=0')
 await send('GET /v1/acls/check?user=t&operation=read&resource=topic&name=t')
 await send('GET /v1/permissions?topic=t&group=t&transactional_id=t')
