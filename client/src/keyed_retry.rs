@@ -1,4 +1,4 @@
-//! Retries a write under its idempotency key, and keeps track of what is known about its outcome.
+//! Retries a write under its idempotency key, and tracks whether its outcome is in doubt.
 
 use crate::{Backoff, Call, CallResponse, Client, Error};
 use protocol::{ErrorKind, WriteOutcome};
@@ -8,7 +8,7 @@ impl Client {
     /// Sends a call that has an idempotency key, and retries transient errors until the client's
     /// timeout expires.
     ///
-    /// `owns_key` says that nobody else has sent the key. `is_in_doubt` is whether an attempt may
+    /// `owns_key` is true if only this call uses the key. `is_in_doubt` is whether an attempt may
     /// have taken effect; it stays correct if the future is dropped.
     pub(crate) async fn send_keyed(
         &self,
@@ -39,7 +39,7 @@ impl Client {
     }
 }
 
-/// Narrows the outcome to this attempt. The broker also allows for attempts that it cannot see.
+/// Narrows the outcome to this attempt. The broker assumes that earlier attempts may exist.
 pub(crate) fn with_outcome_of_attempt(mut refusal: Error) -> Error {
     if let Error::Refused { error, .. } = &mut refusal
         && error.outcome.is_some()
@@ -50,7 +50,7 @@ pub(crate) fn with_outcome_of_attempt(mut refusal: Error) -> Error {
     refusal
 }
 
-/// Converts the error of a retry, which does not show what became of the earlier attempts.
+/// Converts the error of a retry, which leaves the outcome of earlier attempts unknown.
 fn with_unknown_outcome(error: Error) -> Error {
     match error {
         Error::NotSent(reason) | Error::Unreachable { why: reason, .. } => Error::Lost(reason),

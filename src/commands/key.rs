@@ -16,7 +16,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
 
-/// The maximum number of records that one request for a history asks for.
+/// The maximum number of records in one history request.
 const PAGE_RECORDS_MAX: u32 = 10_000;
 
 /// The subcommands of `ottla key`.

@@ -67,7 +67,7 @@ pub enum KeyStep {
     Began(u64, KeyRequest),
     /// The request with this id has ended.
     Ended(u64, KeyRequest, KeyAnswer),
-    /// Every node has answered a read of every key, after the last write.
+    /// Every node has served a read of every key, after the last write.
     Final,
 }
 

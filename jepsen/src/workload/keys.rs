@@ -30,7 +30,7 @@ const KEYS: u8 = 5;
 const INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum number of attempts of a write with an idempotency key.
 const ATTEMPTS_MAX: usize = 4;
-/// How long a healthy cluster may take to create the topic, or to answer one final read.
+/// How long a healthy cluster may take to create the topic, or to serve one final read.
 const TIMEOUT: Duration = Duration::from_mins(1);
 /// The first random stream of these clients, which is beyond those of all other clients.
 const RNG_STREAM_FIRST: u64 = 1 << 44;
@@ -94,7 +94,7 @@ pub(super) fn start(
     Ok(())
 }
 
-/// Reads every key and its history through every node, and records the answers.
+/// Reads every key and its history through every node, and records the results.
 pub(crate) async fn read_keys(
     client: &Client,
     source: Option<IpAddr>,

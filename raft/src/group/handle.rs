@@ -324,8 +324,8 @@ impl Group {
         self.enqueue_if(proposal, None, ordered, follower_observer, deadline)
     }
 
-    /// Does what [`Group::enqueue`] does. A batch without an expected end may have a condition, and
-    /// is rejected as `Busy` if that does not hold.
+    /// Like [`Group::enqueue`], with an optional condition for a batch that has no expected end.
+    /// The batch is rejected as `Busy` if the condition fails.
     pub fn enqueue_if(
         &self,
         proposal: Proposal,

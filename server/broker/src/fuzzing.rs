@@ -33,7 +33,9 @@ use super::replicas::{
     GetTail, GetTransactionHistory, QueryKey, ReadBatches, ReadForLeader, ReadReplica,
     ReadUndecided, ReadWithMarkers, ReportDiskUsage, ReportScarceInodes, SkipRecords, TrimLog,
 };
-use super::routing::{Call, GetLeaders, GetPermit, reencode_reply, reencode_request};
+use super::routing::{
+    Call, ConfirmRevision, GetLeaders, GetPermit, reencode_reply, reencode_request,
+};
 use super::transactions::{
     AbortTransaction, AppendInTransaction, BeginRequest, CommitInTransaction, CommitRequest,
     DescribeTransaction, EndParticipant, Enlist, GetMomentEnds, GetOrphanDecision,
@@ -180,6 +182,7 @@ pub const CALLS: &[Row] = &[
     codec::<ReportScarceInodes>(),
     codec::<QueryKey>(),
     codec::<KeepIndex>(),
+    codec::<ConfirmRevision>(),
     codec::<Conditional<AppendBatch>>(),
     codec::<Conditional<AppendKeyed>>(),
     codec::<Conditional<AppendInTransaction>>(),

@@ -38,8 +38,8 @@ use super::replicas::{
     TrimLog,
 };
 use super::routing::{
-    Call, GetLeaders, GetPermit, Lateness, NotServed, Peers, Permit, RELAY_KIND, Serve, Target,
-    decode_request, encode_not_served, encode_reply, undecodable, with_stages,
+    Call, ConfirmRevision, GetLeaders, GetPermit, Lateness, NotServed, Peers, Permit, RELAY_KIND,
+    Serve, Target, decode_request, encode_not_served, encode_reply, undecodable, with_stages,
 };
 use super::schemas::ChangeSchemas;
 use super::tiering::{
@@ -222,6 +222,7 @@ impl PeerService {
                 Ok(raw.prepare_decoded(cluster, call, terms))
             }
             GetLeaders::KIND => raw.prepare::<GetLeaders>(router),
+            ConfirmRevision::KIND => raw.prepare::<ConfirmRevision>(router),
             GetPermit::KIND => raw.prepare::<GetPermit>(router),
             Change::KIND => raw.prepare::<Change>(cluster),
             GetStatus::KIND => raw.prepare::<GetStatus>(cluster),

@@ -291,12 +291,7 @@ impl BrokerComponents {
             tasks.clone(),
         );
         Self {
-            keys: Arc::new(Keys::new(
-                Arc::clone(&router),
-                Arc::clone(&replicas),
-                Arc::clone(&cluster),
-                tasks.clone(),
-            )),
+            keys: Arc::new(Keys::new(Arc::clone(&router), Arc::clone(&replicas), tasks.clone())),
             compaction: KeyMemory::new(replicas.node_memory().budgets.compaction),
             holds: Arc::new(Holds::new(
                 Arc::clone(&router),

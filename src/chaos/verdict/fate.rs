@@ -25,7 +25,7 @@ pub(super) enum Status {
     NotSent,
     /// The node rejected the record, or the program did not commit its transaction.
     Withdrawn,
-    /// The node answered that the condition of the write did not hold.
+    /// The node rejected the write because its precondition failed.
     Conflict,
 }
 
@@ -42,7 +42,7 @@ pub(super) enum Fate {
     Withdrawn(usize),
     Duplicated(usize),
     GivenUp(usize),
-    /// The first attempt may have stored the only copy, and the second was told of a conflict.
+    /// The first attempt may have stored the only copy, and the second failed with a conflict.
     FalseConflict(usize, usize),
     /// One idempotent write is stored several times.
     NotDeduplicated,

@@ -232,7 +232,7 @@ impl World {
                 let mut page =
                     read_whole_partition(target, *at).await.ok_or("the partition is missing")?;
                 apply_tombstones(&mut page);
-                // A copy cannot know an open transaction whose records expired before it came.
+                // A copy ignores an open transaction whose records expired before the fetch.
                 let mut known = log.clone();
                 known.writes.retain(|it| it.fate != Fate::Open || it.offset >= page.start);
                 for record in &page.records {

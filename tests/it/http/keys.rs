@@ -2,17 +2,24 @@
 
 use crate::harness::embedded::events::EventReader;
 use crate::harness::embedded::{
-    Client, Cluster, HttpServer, eventually, header, stable_leaders, start_one_node,
+    Client, Cluster, DEADLINE, HttpServer, eventually, header, stable_leaders, start_one_node,
 };
 use crate::harness::http::{send, values};
 use crate::harness::transactions::TransactionalProducer;
 use futures::future::join_all;
+use protocol::batch::Compression;
 use protocol::partitioner::{Murmur2, Partitioner};
+use protocol::{ErrorKind, TopicName};
+use raft::Acks;
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
+use server_broker::{AppendOptions, Idempotence, KeyAddress, NewRecord};
+use server_core::record_keys::Expected;
 use server_http::Limits;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::time::Instant;
 
 const KEYS: &str = "/v1/topics/t/keys";
 
@@ -189,6 +196,58 @@ async fn a_key_is_found_in_any_partition_and_refused_in_two() {
         let append = client.post(&path, "application/octet-stream", "x").header("if-match", &tag);
         assert_eq!(outcome(append).await.0, expected);
     }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_is_created_once_while_partitions_are_added() {
+    let (cluster, client) = start_one_node("t", 1).await;
+    let grow = async |count: u32| {
+        client.call("PATCH /v1/topics/t?accept_loss=true", &json!({ "partitions": count })).await;
+    };
+
+    // The partitions change between a writer's lookup and its append.
+    let (broker, topic) = (cluster.broker(0), TopicName::new("t").unwrap());
+    let deadline = Instant::now() + DEADLINE;
+    let address = KeyAddress { topic: topic.clone(), key: "late".into(), partition: None };
+    let placement = broker.keys().place(&address, deadline).await.unwrap();
+    grow(2).await;
+    let mut append =
+        broker.replicas().append(topic, None, Compression::None, Idempotence::None).unwrap();
+    append.place(address.key, placement, Some(Expected::Absent));
+    let record = NewRecord { key: Some(b"late"), value: Some(b"1"), ..NewRecord::default() };
+    append.push(record, &std::iter::empty()).unwrap();
+    let options = AppendOptions { acks: Acks::Quorum, expected_end: None, deadline };
+    let result = Box::pin(append.send(options)).await.unwrap();
+    assert_eq!(result.common_error().map(|error| error.kind), Some(ErrorKind::NotReady));
+    assert_eq!(outcome(client.get(&format!("{KEYS}/late"))).await.0, 40411);
+
+    // Two writers create the same keys for as long as the topic grows.
+    let is_growing = AtomicBool::new(true);
+    let create = async |number: usize| {
+        let key = format!("k{number}");
+        let attempt = async || {
+            let code = outcome(put(&client, &key, "1").header("if-none-match", "*")).await.0;
+            (code < 50_000).then_some(code)
+        };
+        let mut codes =
+            join_all([(); 2].map(|()| eventually("the write is decided", attempt))).await;
+        codes.sort_unstable();
+        assert_eq!(codes, [200, 41202], "{key}");
+        assert_eq!(get(&client, &key).await.0, "1");
+    };
+    let writers = (0..4).map(async |writer| {
+        for number in (writer..).step_by(4).take_while(|_| is_growing.load(Ordering::Relaxed)) {
+            create(number).await;
+        }
+    });
+    let growing = async {
+        for count in 3..12 {
+            grow(count).await;
+        }
+        is_growing.store(false, Ordering::Relaxed);
+    };
+    tokio::join!(join_all(writers), growing);
     cluster.stop().await;
 }
 

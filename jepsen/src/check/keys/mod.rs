@@ -174,7 +174,7 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Decides from the whole history whether a write is committed, and tells its registers.
+    /// Decides from the whole history whether a write is committed, and updates its registers.
     fn settle_write(&mut self, id: u64, call: Call<'_>) {
         let is_refused = matches!(call.end, Some((_, KeyAnswer::Conflict | KeyAnswer::Failed(_))));
         // One visible record shows that its whole transaction is committed.

@@ -1,4 +1,4 @@
-//! What a history shows about one key. Points in time are event indices.
+//! The observed state of one key in a history. Points in time are event indices.
 //!
 //! Compaction can remove a record before any client has seen it, so a write with an unknown offset
 //! may lie between any two known records, unless its condition names a version.
@@ -84,7 +84,7 @@ impl Register {
             || self.may_hide(base, end, wanted)
     }
 
-    /// Answers as [`Self::may_change`] does, but considers only unlocated writes.
+    /// Like [`Self::may_change`], but considers only unlocated writes.
     fn may_hide(&self, base: Option<u64>, end: u32, wanted: fn(bool) -> bool) -> bool {
         self.unlocated.iter().any(|(sent, write)| {
             let may_follow = write.version().is_none_or(|version| Some(version) >= base);

@@ -113,7 +113,7 @@ impl KeyFollower {
             let query = KeyQuery { offsets, order, records_max, ..KeyQuery::newest(key.clone()) };
             let page = self.keys.read(&self.topic, PartitionId(partition), query).await?;
             if from < page.ends.log_start {
-                // Only a fetch knows whether the topic allows a reader to pass removed offsets.
+                // The fetch fails unless the topic allows a reader to skip removed offsets.
                 let fetch = fetch_at(&self.topic, partition, from, 1);
                 self.keys.replicas.read(fetch, Isolation::Committed).await?;
             }

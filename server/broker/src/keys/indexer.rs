@@ -1,6 +1,6 @@
-//! Keeps this node's indexes of keys up to date, and removes those that nobody uses.
+//! Keeps this node's key indexes up to date, and removes unused ones.
 //!
-//! A leader tells the other replicas that its index is in use. They keep one too, so that a
+//! A leader notifies its followers that its index is in use. They keep one too, so that a
 //! failover does not wait for a build. A node without indexes has no timer here.
 
 use crate::replicas::Replicas;
@@ -14,13 +14,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The interval at which indexes take new records. It bounds what a new leader has to add.
+/// The interval between index updates. It bounds the indexing backlog of a new leader.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The time without a request after which an index is removed.
 const UNUSED_TIME_MAX: Duration = Duration::from_hours(7 * 24);
 const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Tells a replica to keep an index.
+/// Requests that a replica maintain an index.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct KeepIndex;
 
@@ -114,7 +114,7 @@ impl Indexer {
         others.retain(|node| *node != self.router.id());
         let router = Arc::clone(&self.router);
         self.tasks.spawn("announce index", async move {
-            // A replica that misses this hears the next announcement.
+            // Failures are ignored, because the notification is periodic.
             let deadline = Instant::now() + ANNOUNCEMENT_TIMEOUT;
             let call = |node| router.call_broker(node, group, KeepIndex, deadline);
             join_all(others.into_iter().map(call)).await;

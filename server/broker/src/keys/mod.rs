@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Clients choose partitions in different ways, and a topic can grow, so a key may be in any
-//! partition. A lookup therefore asks all of them, with one call for each leader. Offsets do not
+//! partition. A lookup therefore queries all of them, with one call per leader. Offsets do not
 //! order the records of different partitions, so a key that several have is refused.
 
 mod follower;
@@ -18,7 +18,6 @@ mod watch;
 pub use follower::{KeyFollower, StreamPosition};
 pub(crate) use indexer::{Indexer, KeepIndex};
 
-use crate::cluster::Cluster;
 use crate::replicas::{KEY_WAIT_MAX, QueryKey, READ_TIMEOUT, Replicas, undecided_key};
 use crate::routing::{Router, Target};
 use bytes::Bytes;
@@ -29,12 +28,11 @@ use server_core::error::{Error, ErrorKind};
 use server_core::fan_out::join_all;
 use server_core::metadata::Topic;
 use server_core::partition::{Freshness, KeyPage, KeyQuery};
-use server_core::record_keys::{KEY_BYTES_MAX, KeyRecord, KeyVersion, quote_key};
-use server_core::shared_rounds::SharedRounds;
+use server_core::record_keys::{KEY_BYTES_MAX, KeyPlacement, KeyRecord, KeyVersion, quote_key};
 use server_core::tasks::{Tasks, boxed};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 use watch::Watches;
 
@@ -42,8 +40,6 @@ use watch::Watches;
 pub struct Keys {
     router: Arc<Router>,
     replicas: Arc<Replicas>,
-    cluster: Arc<Cluster>,
-    metadata_rounds: SharedRounds,
     watches: Watches,
 }
 
@@ -59,17 +55,18 @@ pub struct KeyAddress {
 /// How a lookup treats time and open transactions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lookup {
-    /// It sees every acknowledged write, and waits for a transaction that has written the key.
+    /// Reflects every acknowledged write, and waits for a transaction that has written the key.
     Linearizable,
-    /// It sees what the leaders know to be committed, and passes over open transactions.
+    /// Reads up to each leader's high watermark, and skips open transactions.
     Leader,
-    /// It only finds the partition for a write, for which an open transaction is no obstacle.
+    /// Only finds the partition for a write, and does not wait for open transactions.
     Partition,
 }
 
 /// The result of a lookup.
 pub struct FoundKey {
     pub topic_id: Uuid,
+    partition_count: u32,
     /// The partition that has the key, or else the one that it hashes to.
     pub partition: PartitionId,
     /// The key's newest record with its partition's ends.
@@ -89,14 +86,9 @@ impl FoundKey {
 }
 
 impl Keys {
-    pub(crate) fn new(
-        router: Arc<Router>,
-        replicas: Arc<Replicas>,
-        cluster: Arc<Cluster>,
-        tasks: Tasks,
-    ) -> Self {
+    pub(crate) fn new(router: Arc<Router>, replicas: Arc<Replicas>, tasks: Tasks) -> Self {
         let watches = Watches::new(Arc::clone(&replicas), tasks);
-        Self { router, replicas, cluster, metadata_rounds: SharedRounds::default(), watches }
+        Self { router, replicas, watches }
     }
 
     /// Fails unless the cluster can serve requests for a key of this size.
@@ -108,14 +100,24 @@ impl Keys {
         self.router.image().require_level(KEYS_LEVEL, "a request by key")
     }
 
-    /// Returns the partition to which the next record of a key belongs.
+    /// Chooses the partition for the next record of a key, or fails at `deadline`.
     #[boxed]
-    pub async fn partition_for(&self, address: &KeyAddress) -> Result<PartitionId, Error> {
-        let Some(partition) = address.partition else {
-            return Ok(self.find(address, Lookup::Partition).await?.partition);
-        };
-        self.check(&address.key)?;
-        self.router.partition(&address.topic, partition).map(|_| partition)
+    pub async fn place(
+        &self,
+        address: &KeyAddress,
+        deadline: Instant,
+    ) -> Result<KeyPlacement, Error> {
+        if let Some(partition) = address.partition {
+            self.check(&address.key)?;
+            self.router.partition(&address.topic, partition)?;
+            return Ok(KeyPlacement { partition, hashed_over: None });
+        }
+        let found = timeout_at(deadline, self.find(address, Lookup::Partition)).await;
+        let FoundKey { partition, partition_count, page, .. } = found.map_err(|_elapsed| {
+            let message = format!("timed out looking up key {}", quote_key(&address.key));
+            Error::new(ErrorKind::ReadTimedOut, message)
+        })??;
+        Ok(KeyPlacement { partition, hashed_over: (!page.has_key()).then_some(partition_count) })
     }
 
     /// Finds the newest record of a key.
@@ -129,15 +131,11 @@ impl Keys {
             |topic: Result<Arc<Topic>, Error>| topic.ok().map(|it| (it.id, it.partition_count()));
         loop {
             // The topic may have been created, replaced or extended unknown to this node.
-            let round = self.catch_up_with_controller(deadline);
             let confirmed = async {
                 if lookup == Lookup::Leader {
                     return Ok(());
                 }
-                self.metadata_rounds.confirm(round).await.map_err(|error| {
-                    let message = format!("the partitions of the topic are not certain: {error}");
-                    Error::new(ErrorKind::NotReady, message)
-                })
+                self.router.linearizable_image(deadline).await.map(drop)
             };
             let seen = topic();
             let finding = async { self.find_in(&*seen.clone()?, address, lookup, deadline).await };
@@ -145,17 +143,6 @@ impl Keys {
             confirmed?;
             if shape(seen) == shape(topic()) {
                 return found;
-            }
-        }
-    }
-
-    /// The call changes nothing, so it is repeated if a failover leaves its outcome unknown.
-    async fn catch_up_with_controller(&self, deadline: Instant) -> Result<(), Error> {
-        loop {
-            match Box::pin(self.cluster.current_image(deadline)).await {
-                Err(error)
-                    if error.kind == ErrorKind::OutcomeUnknown && Instant::now() < deadline => {}
-                result => return result.map(drop),
             }
         }
     }
@@ -177,25 +164,28 @@ impl Keys {
         let freshness =
             if lookup == Lookup::Leader { Freshness::Leader } else { Freshness::Linearizable };
         let call =
-            QueryKey { query, freshness, waits: lookup != Lookup::Partition, others: Vec::new() };
+            QueryKey { query, freshness, locates: lookup == Lookup::Partition, others: Vec::new() };
         let mut pages = self.query_all(name, &partitions, &call, deadline).await?;
         let is_stray = |page: &KeyPage| page.records.first().is_some_and(|it| it.is_stray);
         let is_complete = topic.settings.cleaning().is_none()
             && pages.values().all(|page| page.is_complete && !is_stray(page));
-        let has_key = |page: &KeyPage| {
-            (!page.records.is_empty() && !is_stray(page)) || page.undecided.is_some()
-        };
-        let holders: Vec<u32> = pages.iter().filter(|it| has_key(it.1)).map(|it| *it.0).collect();
+        let holders: Vec<u32> = pages.iter().filter(|it| it.1.has_key()).map(|it| *it.0).collect();
         let partition = match holders.as_slice() {
             [] => partition.unwrap_or_else(|| Murmur2.partition(key, topic.partition_count())),
             [only] => PartitionId(*only),
             several => return Err(split_key(address, several)),
         };
-        let page = pages.remove(&partition.0).expect("every candidate was asked");
+        let page = pages.remove(&partition.0).expect("every candidate was queried");
         if lookup == Lookup::Linearizable && page.awaited_producer().is_some() {
             return Err(undecided_key(name.as_str(), key));
         }
-        Ok(FoundKey { topic_id: topic.id, partition, page, is_complete })
+        Ok(FoundKey {
+            topic_id: topic.id,
+            partition_count: topic.partition_count(),
+            partition,
+            page,
+            is_complete,
+        })
     }
 
     /// Reads records of a key in one partition, whose ends the caller has confirmed.
@@ -209,9 +199,9 @@ impl Keys {
         let _permit = self.replicas.admission().fetch()?;
         let deadline = Instant::now() + KEY_WAIT_MAX + READ_TIMEOUT;
         let call =
-            QueryKey { query, freshness: Freshness::Leader, waits: true, others: Vec::new() };
+            QueryKey { query, freshness: Freshness::Leader, locates: false, others: Vec::new() };
         let mut pages = self.query_all(topic, &[partition], &call, deadline).await?;
-        let page = pages.remove(&partition.0).expect("the partition was asked");
+        let page = pages.remove(&partition.0).expect("the partition was queried");
         if page.awaited_producer().is_some() {
             return Err(undecided_key(topic.as_str(), &call.query.key));
         }

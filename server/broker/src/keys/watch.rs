@@ -1,4 +1,4 @@
-//! Reads the new records of a topic once, and tells each stream where its keys occur.
+//! Reads the new records of a topic once, and notifies each stream of its matching offsets.
 //!
 //! The cost of a record therefore does not depend on the number of streams that do not want it.
 //!
@@ -69,7 +69,7 @@ pub(super) struct Subscription {
     pub(super) woken: Arc<Notify>,
 }
 
-/// What a watch knows for one subscriber.
+/// The state of a watch for one subscriber.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Watched {
     pub(super) serial: u64,
@@ -106,7 +106,7 @@ impl Watches {
         Subscription { topic, id, selector, woken }
     }
 
-    /// Returns what is known about a partition for a stream that has reached `position`. If the
+    /// Returns the state of a partition's watch for a stream that has reached `position`. If the
     /// partition has no watch, one starts at `start`.
     pub(super) fn observe(
         &self,
@@ -136,8 +136,8 @@ impl Watches {
     }
 }
 
-/// Follows a partition until a read fails. The streams then read for themselves, which tells each
-/// one whether the error concerns it.
+/// Follows a partition until a read fails. Each stream then reads the log directly, so only the
+/// affected streams report the error.
 async fn watch(
     replicas: Arc<Replicas>,
     state: Arc<Mutex<State>>,
@@ -176,7 +176,7 @@ pub(super) fn fetch_at(topic: &TopicName, partition: u32, offset: u64, bytes_max
     }
 }
 
-/// Tells the subscribers about the records of a batch, and returns the offset after it.
+/// Notifies subscribers of the matching records in a batch, and returns the next offset.
 fn scan(
     state: &Mutex<State>,
     partition: u32,

@@ -32,7 +32,7 @@ use raft::{Acks, Offset};
 use server_core::error::{Error, ErrorKind, WriteOutcome};
 use server_core::metadata::Topic;
 use server_core::metadata::settings::{BATCH_BYTES_MAX, SchemaValidation};
-use server_core::record_keys::{Expected, KeyCondition};
+use server_core::record_keys::{Expected, KeyCondition, KeyPlacement};
 use server_core::stages::{self, TRACE_PARENT};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -93,7 +93,7 @@ pub struct Append<'a> {
     /// Whether the client built the batches, whose records were therefore not checked one by one.
     is_prebuilt: bool,
     /// The keys whose partition was looked up, with their conditions.
-    placed: BTreeMap<Bytes, (u32, Option<Expected>)>,
+    placed: BTreeMap<Bytes, (KeyPlacement, Option<Expected>)>,
 }
 
 /// The finished batches of a request for one partition.
@@ -249,10 +249,9 @@ impl<'a> Append<'a> {
         self.topic.settings.batch_bytes_max()
     }
 
-    /// Sends the records of `key` that are added from now on to `partition`. They are appended only
-    /// if the key is as `expected` there.
-    pub fn place(&mut self, key: Bytes, partition: PartitionId, expected: Option<Expected>) {
-        self.placed.insert(key, (partition.0, expected));
+    /// Sets the partition and the condition for the records of `key` that are added from now on.
+    pub fn place(&mut self, key: Bytes, placement: KeyPlacement, expected: Option<Expected>) {
+        self.placed.insert(key, (placement, expected));
     }
 
     /// Returns the number of results that the append will have.
@@ -462,9 +461,14 @@ impl<'a> Append<'a> {
                 self.topic.partition(PartitionId(partition)).expect("the partition was checked");
             let target = Target::from_placement(format!("{name}-{partition}"), placement);
             let batches = queue.seal(self.compression, &self.idempotence, batch_bytes_max);
-            let placed = self.placed.iter().filter(|(_, (place, _))| *place == partition);
-            let conditions = placed.filter_map(|(key, (_, expected))| {
-                Some(KeyCondition { key: key.clone(), expected: (*expected)? })
+            let placed =
+                self.placed.iter().filter(|(_, (place, _))| place.partition.0 == partition);
+            let conditions = placed.filter_map(|(key, (place, expected))| {
+                Some(KeyCondition {
+                    key: key.clone(),
+                    expected: (*expected)?,
+                    hashed_over: place.hashed_over,
+                })
             });
             let conditions = conditions.collect();
             PartitionBatches { topic: name.clone(), partition, target, batches, conditions }
@@ -497,7 +501,7 @@ impl<'a> Append<'a> {
             return Ok((fixed.0 + 1) % partitions);
         }
         let placed = record.key.and_then(|key| self.placed.get(key));
-        let fixed = placed.map(|(partition, _)| PartitionId(*partition)).or(self.fixed_partition);
+        let fixed = placed.map(|(place, _)| place.partition).or(self.fixed_partition);
         match (fixed, record.partition) {
             (Some(fixed), None) => Ok(fixed.0),
             (Some(fixed), Some(requested)) if fixed.0 == requested => Ok(requested),

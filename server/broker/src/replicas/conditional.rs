@@ -10,7 +10,7 @@ use bytes::Bytes;
 use protocol::batch::RecordBatch;
 use server_core::error::{Error, ErrorKind};
 use server_core::partition::{Freshness, KeyCheck, KeyRefusal};
-use server_core::record_keys::{KeyCondition, KeyVersion, quote_key};
+use server_core::record_keys::{Expected, KeyCondition, KeyVersion, quote_key};
 use std::io;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -23,7 +23,7 @@ pub(crate) trait Appending: Call {
     fn parts(&mut self) -> (&RecordBatch, &mut Option<Arc<KeyCheck>>);
 }
 
-/// Does what its call does, if all conditions hold.
+/// Runs the wrapped call if all conditions hold.
 #[derive(Debug, Clone)]
 pub(crate) struct Conditional<C> {
     pub(crate) call: C,
@@ -103,6 +103,7 @@ impl Replicas {
             let preparing =
                 keys.clone().prepare_check(place, &conditions, batch.producer_id(), until);
             let check = Box::pin(preparing).await.map_err(|error| self.key_error(target, error))?;
+            Box::pin(self.confirm_new_keys(target, &conditions, deadline)).await?;
             let check = Arc::clone(slot.insert(Arc::new(check)));
             let result = Box::pin(server.serve(target, attempt, deadline)).await;
             let Some(refusal) = check.take_refusal() else { return result };
@@ -122,6 +123,29 @@ impl Replicas {
                 }
             }
         }
+    }
+
+    /// Refuses to create a key if partitions were added since its partition was computed.
+    ///
+    /// The caller holds the key's lock. A writer that computes another partition therefore either
+    /// makes this check fail, or finds the lock in its lookup and waits for the record.
+    async fn confirm_new_keys(
+        &self,
+        target: &Target,
+        conditions: &[KeyCondition],
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let creations = conditions.iter().filter(|it| it.expected == Expected::Absent);
+        let Some(oldest_count) = creations.filter_map(|it| it.hashed_over).min() else {
+            return Ok(());
+        };
+        let image = self.router.linearizable_image(deadline).await?;
+        let count = image.group(target.group).map(|(_, _, topic, _)| topic.partition_count());
+        if count == Some(oldest_count) {
+            return Ok(());
+        }
+        let message = format!("{}: the topic's partitions have changed; retry", target.name);
+        Err(Error::new(ErrorKind::NotReady, message))
     }
 }
 

@@ -27,8 +27,8 @@ const REPLY_TIME: Duration = Duration::from_millis(100);
 pub(crate) struct QueryKey {
     pub(crate) query: KeyQuery,
     pub(crate) freshness: Freshness,
-    /// Whether it waits for a transaction that has the first record.
-    pub(crate) waits: bool,
+    /// Whether the query chooses the partition for a write; see [`PartitionKeys::locate`].
+    pub(crate) locates: bool,
     pub(crate) others: Vec<GroupId>,
 }
 
@@ -107,8 +107,11 @@ impl Replicas {
         call: &QueryKey,
         deadline: Instant,
     ) -> Result<KeyPage, KeyError> {
+        if call.locates {
+            return Box::pin(keys.locate(&call.query, deadline)).await;
+        }
         keys.confirm(call.freshness, deadline).await?;
-        keys.query(&call.query, |_| call.waits, deadline).await
+        keys.query(&call.query, |_| true, deadline).await
     }
 
     pub(crate) fn keys_of(&self, partition: Partition) -> PartitionKeys {

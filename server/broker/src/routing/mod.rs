@@ -36,6 +36,7 @@ mod peers;
 mod permits;
 mod permitted;
 mod relay;
+mod revision;
 
 pub use call::NotServed;
 pub(crate) use call::{
@@ -51,6 +52,7 @@ pub(crate) use peers::Peers;
 pub(crate) use permits::Permit;
 pub(crate) use permitted::GetPermit;
 pub(crate) use relay::RELAY_KIND;
+pub(crate) use revision::ConfirmRevision;
 
 use bytes::Bytes;
 use call::CallContext;
@@ -66,6 +68,7 @@ use relay::Envelope;
 use server_core::error::{Error, ErrorKind};
 use server_core::loss::LostPart;
 use server_core::metadata::{Image, METADATA_GROUP, Placement};
+use server_core::shared_rounds::SharedRounds;
 use server_core::stages::{self, Stage};
 use server_core::tasks::boxed;
 use std::collections::BTreeMap;
@@ -141,6 +144,7 @@ pub(crate) struct Router {
     long_polls: Semaphore,
     permits: Permits,
     lost: Mutex<BTreeMap<GroupId, Vec<LostPart>>>,
+    revision_rounds: SharedRounds,
 }
 
 impl Target {
@@ -161,6 +165,7 @@ impl Router {
         let hints = LeaderHints::default();
         let failed_lookups = FailedLeaderLookups::default();
         Self {
+            revision_rounds: SharedRounds::default(),
             node,
             images,
             peers,

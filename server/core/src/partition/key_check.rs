@@ -1,7 +1,7 @@
 //! Checks the conditions of an append on its partition's leader.
 //!
 //! ```text
-//!   look up the keys ──► lock them ──► recognize a retry ──► append lock ──► look up what is new
+//!   look up the keys ──► lock them ──► recognize a retry ──► append lock ──► check the log tail
 //! ```
 //!
 //! The first lookups may wait for the index, the disk or a transaction, and hold nothing. The last
@@ -96,7 +96,7 @@ impl KeyCheck {
 
     async fn evaluate(&self) -> Result<(), KeyRefusal> {
         let (topic, partition) = self.place;
-        for (KeyCondition { key, expected }, known) in &self.conditions {
+        for (KeyCondition { key, expected, .. }, known) in &self.conditions {
             let query =
                 KeyQuery { offsets: known.below..u64::MAX, ..KeyQuery::newest(key.clone()) };
             let page = self.keys.read_page(&query).await.map_err(KeyRefusal::Failed)?;

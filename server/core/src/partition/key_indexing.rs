@@ -29,7 +29,7 @@ pub struct PartitionKeys {
     pub(super) indexes: Arc<KeyIndexes>,
 }
 
-/// The reason why a request by key has no answer.
+/// The reason why a request by key failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyError {
     Read(PartitionReadError),

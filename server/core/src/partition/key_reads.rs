@@ -54,6 +54,11 @@ impl KeyQuery {
 }
 
 impl KeyPage {
+    /// Returns whether the result of [`KeyQuery::newest`] shows the key to be in this partition.
+    pub fn has_key(&self) -> bool {
+        self.records.first().is_some_and(|newest| !newest.is_stray) || self.undecided.is_some()
+    }
+
     /// Returns the producer whose transaction must end before the query has a result.
     pub fn awaited_producer(&self) -> Option<i64> {
         self.undecided.filter(|_| self.records.is_empty())
@@ -112,6 +117,23 @@ impl PartitionKeys {
         }
     }
 
+    /// Runs a query that decides where a key is written. If the partition lacks the key, it waits
+    /// for a conditional write of that key in flight, which may be creating it.
+    pub async fn locate(&self, query: &KeyQuery, deadline: Instant) -> Result<KeyPage, KeyError> {
+        let locks = &self.partition.state.keys.locks;
+        loop {
+            self.confirm(Freshness::Linearizable, deadline).await?;
+            // This precedes the read, so a write that finishes in between is in the page.
+            let is_locked = locks.is_locked(&query.key);
+            let page = self.query(query, |_| false, deadline).await?;
+            if page.has_key() || !is_locked {
+                return Ok(page);
+            }
+            let released = timeout_at(deadline, locks.lock(vec![query.key.clone()])).await;
+            drop(released.map_err(|_elapsed| PartitionReadError::TimedOut)?);
+        }
+    }
+
     /// Runs a query without waiting for a transaction.
     pub(super) async fn read_page(&self, query: &KeyQuery) -> Result<KeyPage, KeyError> {
         let state = &self.partition.state;
@@ -135,7 +157,7 @@ impl PartitionKeys {
     }
 
     async fn read_below(&self, query: &KeyQuery, ends: LogEnds) -> Result<KeyPage, KeyError> {
-        // A transaction that is not listed has ended, so the reads below know if it was aborted.
+        // An unlisted transaction has ended, so the reads below can filter it if it aborted.
         let open = self.partition.state.transactions.undecided();
         let end = query.offsets.end.min(ends.high_watermark);
         let offsets = query.offsets.start.max(ends.log_start).min(end)..end;

@@ -2,6 +2,7 @@
 
 use crate::error::{Error, ErrorKind};
 use bytes::Bytes;
+use protocol::PartitionId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -23,7 +24,7 @@ pub struct KeyVersion {
     pub offset: u64,
 }
 
-/// What a conditional write expects of a key.
+/// The precondition of a conditional write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expected {
     /// It has no record, or its newest one is a tombstone.
@@ -38,6 +39,16 @@ pub enum Expected {
 pub struct KeyCondition {
     pub key: Bytes,
     pub expected: Expected,
+    /// See [`KeyPlacement::hashed_over`].
+    pub hashed_over: Option<u32>,
+}
+
+/// The partition that a lookup has chosen for a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KeyPlacement {
+    pub partition: PartitionId,
+    /// For a new key, the partition count from which its partition was computed.
+    pub hashed_over: Option<u32>,
 }
 
 impl KeyVersion {

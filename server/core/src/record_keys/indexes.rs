@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// The minimum interval at which a leader tells its followers that an index is in use.
+/// The minimum interval at which a leader notifies its followers that an index is in use.
 const ANNOUNCEMENT_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The indexes of a node.
@@ -69,7 +69,7 @@ impl KeyIndexes {
         self.uses.lock().iter().map(|(group, used)| (*group, used.at.elapsed())).collect()
     }
 
-    /// Returns whether the other replicas are due to hear that the index is in use.
+    /// Returns whether the next notification to the followers is due.
     pub fn take_announcement(&self, group: GroupId) -> bool {
         let mut all = self.uses.lock();
         let is_due = |used: &&mut Use| {

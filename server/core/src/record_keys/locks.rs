@@ -34,6 +34,10 @@ impl KeyLocks {
         }
     }
 
+    pub(crate) fn is_locked(&self, key: &[u8]) -> bool {
+        self.locked.lock().contains(key)
+    }
+
     fn try_lock(&self, keys: &[Bytes]) -> bool {
         let mut locked = self.locked.lock();
         let is_free = !keys.iter().any(|key| locked.contains(key));

@@ -5,7 +5,7 @@
 //!   index      the offsets of each key's hash: recent ones in memory, all others in runs
 //!   run        a sorted file of such entries
 //!   select     cuts the wanted records out of a batch
-//!   condition  versions, and what a conditional write expects
+//!   condition  versions, and the preconditions of writes
 //!   locks      keeps conditional writes of one key from overlapping
 //! ```
 //!
@@ -23,7 +23,9 @@ mod locks;
 mod run;
 mod select;
 
-pub use condition::{CONDITIONS_MAX, Expected, KEY_BYTES_MAX, KeyCondition, KeyVersion, quote_key};
+pub use condition::{
+    CONDITIONS_MAX, Expected, KEY_BYTES_MAX, KeyCondition, KeyPlacement, KeyVersion, quote_key,
+};
 pub(crate) use index::{KeyIndex, StoredRun};
 pub use indexes::KeyIndexes;
 pub(crate) use locks::KeyLock;
@@ -35,7 +37,7 @@ use locks::KeyLocks;
 use parking_lot::Mutex;
 use std::sync::Arc;
 
-/// What a replica keeps for requests by key. None of it is replicated.
+/// A replica's state for requests by key. None of it is replicated.
 #[derive(Default)]
 pub struct KeyState {
     pub(crate) index: Mutex<Option<Arc<KeyIndex>>>,

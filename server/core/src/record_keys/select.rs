@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 
-/// The header of a tombstone which says that its key belongs to another partition.
+/// The header that marks a tombstone whose key belongs to another partition.
 const STRAY_HEADER: &str = "ottla-stray";
 
 /// The keys whose records are wanted.

@@ -32,7 +32,7 @@ pub(super) struct KeyPath(
     /// The topic
     #[param(value_type = String, pattern = "^[a-zA-Z0-9._-]{1,249}$")]
     pub(super) TopicName,
-    /// The key, as percent-encoded text or as `key_encoding` says
+    /// The record key: percent-encoded text, unless `key_encoding` is set
     pub(super) String,
 );
 

@@ -147,7 +147,7 @@ pub(super) async fn write(
             break parsed;
         }
         drop(parsed);
-        if let Err(error) = Box::pin(conditions.advance(&state)).await {
+        if let Err(error) = Box::pin(conditions.advance(&state, deadline)).await {
             break Err(error);
         }
     };

@@ -12,8 +12,9 @@ use protocol::{PartitionId, TopicName};
 use server_broker::{Append, KeyAddress};
 use server_core::error::{Error, ErrorKind};
 use server_core::fan_out::FanOut;
-use server_core::record_keys::{CONDITIONS_MAX, Expected, quote_key};
+use server_core::record_keys::{CONDITIONS_MAX, Expected, KeyPlacement, quote_key};
 use std::collections::BTreeMap;
+use tokio::time::Instant;
 
 /// The maximum number of keys that are looked up for one transaction.
 const KEYS_MAX: usize = 1000;
@@ -28,7 +29,7 @@ pub(super) struct Conditions {
     expectations: usize,
 }
 
-/// What the next parse of the body finds.
+/// The next parsing pass over the body.
 #[derive(Default, PartialEq, Eq)]
 enum Pass {
     #[default]
@@ -40,7 +41,9 @@ enum Pass {
 #[derive(Default)]
 struct WrittenKey {
     expected: Option<Expected>,
+    /// The partition that a record with the condition names.
     partition: Option<PartitionId>,
+    placement: Option<KeyPlacement>,
 }
 
 impl Conditions {
@@ -50,7 +53,11 @@ impl Conditions {
     }
 
     /// Prepares the next parse.
-    pub(super) async fn advance(&mut self, state: &HttpState) -> Result<(), Error> {
+    pub(super) async fn advance(
+        &mut self,
+        state: &HttpState,
+        deadline: Instant,
+    ) -> Result<(), Error> {
         if self.pass == Pass::Topics {
             self.pass = Pass::Keys;
             return Ok(());
@@ -60,13 +67,13 @@ impl Conditions {
             for (key, WrittenKey { partition, .. }) in keys {
                 let address =
                     KeyAddress { topic: topic.clone(), key: key.clone(), partition: *partition };
-                lookups.push(async move { state.broker.keys().partition_for(&address).await });
+                lookups.push(async move { state.broker.keys().place(&address, deadline).await });
             }
         }
         let mut found = stream::iter(lookups).in_order(LOOKUPS_MAX);
         for keys in self.topics.values_mut() {
             for written in keys.values_mut() {
-                written.partition = found.next().await.transpose()?;
+                written.placement = found.next().await.transpose()?;
             }
         }
         self.pass = Pass::Records;
@@ -77,13 +84,13 @@ impl Conditions {
     pub(super) fn apply(&self, append: &mut Append<'_>) {
         let keys = self.topics.get(append.topic_name()).filter(|_| self.pass == Pass::Records);
         for (key, written) in keys.into_iter().flatten() {
-            if let Some(partition) = written.partition {
-                append.place(key.clone(), partition, written.expected);
+            if let Some(placement) = written.placement {
+                append.place(key.clone(), placement, written.expected);
             }
         }
     }
 
-    /// Takes from a record what the current parse looks for.
+    /// Collects a record's topic or key, depending on the current pass.
     pub(super) fn observe(
         &mut self,
         append: &Append<'_>,

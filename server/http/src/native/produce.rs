@@ -360,7 +360,7 @@ pub(super) fn parse_compression(name: Option<&str>) -> Result<Compression, Error
     })
 }
 
-/// The parts of a page's `ETag` that say where the page ends.
+/// The parts of a page's `ETag` that identify the end of the page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct PageTag {
     topic: Uuid,

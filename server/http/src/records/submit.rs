@@ -23,7 +23,7 @@ pub(crate) trait BodyFormat: Copy + Send + Sync {
     /// Returns the type under which the body counts in the fingerprint of a request.
     fn media(self) -> MediaType;
 
-    /// Returns what else distinguishes the request from others with the same body.
+    /// Returns the bytes that distinguish this request from others with the same body.
     fn scope(self) -> Vec<u8> {
         Vec::new()
     }

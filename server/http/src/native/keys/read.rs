@@ -54,7 +54,7 @@ pub(super) struct NewestParams {
     /// proxies rewrite, such as `..` or one with a slash.
     #[param(inline)]
     key_encoding: Option<KeyEncoding>,
-    /// The only partition to consider. By default, all are asked for the key.
+    /// Restricts the request to one partition. By default, all are queried.
     partition: Option<u32>,
     /// `linearizable` (default) includes every write that was acknowledged before the request.
     /// `leader` is cheaper, and passes over records of open transactions instead of waiting.
@@ -75,7 +75,7 @@ pub(super) struct HistoryParams {
     /// proxies rewrite, such as `..` or one with a slash.
     #[param(inline)]
     key_encoding: Option<KeyEncoding>,
-    /// The only partition to consider. By default, all are asked for the key.
+    /// Restricts the request to one partition. By default, all are queried.
     partition: Option<u32>,
     /// `linearizable` (default) includes every write that was acknowledged before the request.
     /// `leader` is cheaper, and passes over records of open transactions instead of waiting.
@@ -95,7 +95,7 @@ pub(super) struct HistoryParams {
     max_records: Option<usize>,
 }
 
-/// What follows the records in a page of a history.
+/// The pagination fields of a history page.
 #[derive(Serialize, ToSchema)]
 struct HistoryEnd {
     /// The `from` of the next page, or null after the last one.

@@ -32,14 +32,14 @@ pub(super) struct WriteParams {
     /// proxies rewrite, such as `..` or one with a slash.
     #[param(inline)]
     key_encoding: Option<KeyEncoding>,
-    /// The only partition to consider. By default, all are asked for the key.
+    /// Restricts the request to one partition. By default, all are queried.
     partition: Option<u32>,
     /// Request timeout in milliseconds, at most 120000. Defaults to 30000.
     #[param(minimum = 0, maximum = 120_000)]
     timeout_ms: Option<u64>,
 }
 
-/// What the body of a write holds.
+/// The content of a write's body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Content {
     Value,
@@ -151,11 +151,12 @@ async fn write(
         return Err(Error::new(ErrorKind::InvalidRequest, "a DELETE has no body"));
     }
     let address = KeyAddress { topic, key, partition: query.partition.map(PartitionId) };
-    let partition = state.broker.keys().partition_for(&address).await?;
+    let placement = state.broker.keys().place(&address, deadline).await?;
+    let partition = placement.partition;
     let KeyAddress { topic, key, .. } = address;
     let mut append =
         state.broker.replicas().append(topic, Some(partition), Compression::None, idempotence)?;
-    append.place(key.clone(), partition, expected);
+    append.place(key.clone(), placement, expected);
     let topic_id = append.topic_id();
     let terms = AppendOptions { acks: Acks::Quorum, expected_end: None, deadline };
     let submission = Submission { state, parts: &parts, received, terms };
