@@ -52,6 +52,7 @@ pub use group::handle::{Group, GroupSpec, ReplicaProgress};
 pub use group::membership::{Membership, Step, StepError};
 pub use group::outcome::{Acks, Appended, NotAppended, Outcome, ReadRefused};
 pub use group::proposal::{Ordered, Payload, Proposal};
+pub use group::read_quorum::{LeaderClaim, TermReport};
 pub use group::state::GroupHealth;
 pub use group::ticket::{ProposalObserver, ProposalProgress, Queued, Timeline};
 pub use machine::{Machine, NoCommands};

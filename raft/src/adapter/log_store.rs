@@ -129,7 +129,8 @@ impl RaftLogReader<Types> for LogStore {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        self.replica.log.vote()?.map(|bytes| storage::codec::decode(&bytes)).transpose()
+        let vote = self.replica.log.vote()?.map(|bytes| storage::codec::decode(&bytes));
+        Ok(vote.transpose()?.inspect(|vote| self.replica.record_vote(vote)))
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
@@ -203,6 +204,7 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        self.replica.record_vote(vote);
         if planted!(VoteNotStored) {
             return Ok(());
         }

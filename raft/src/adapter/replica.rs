@@ -1,7 +1,7 @@
 //! The state shared by a replica's log store, state machine and group handle.
 
 use crate::adapter::checkpoint::Checkpoint;
-use crate::adapter::config::StoredMembership;
+use crate::adapter::config::{StoredMembership, Vote};
 use crate::adapter::differences::Differences;
 use crate::adapter::full_followers::FullFollowers;
 use crate::adapter::gap::{FollowerGaps, Gap};
@@ -46,6 +46,10 @@ pub(crate) struct Replica {
     prototype: Mutex<Option<Box<dyn Machine>>>,
     /// The voters in the last applied membership.
     voters: RwLock<BTreeSet<u64>>,
+    /// The same voters by configuration. A joint membership has two.
+    voter_sets: RwLock<Vec<Vec<Member>>>,
+    /// The term of the newest vote. It is raised before that vote is stored.
+    pub(crate) vote_term: AtomicU64,
     /// The followers' replication progress while this replica is leader.
     pub(crate) followers: Followers,
     /// The followers that refuse records while this replica is leader.
@@ -105,6 +109,8 @@ impl Replica {
             full_followers: FullFollowers::default(),
             promotions: Promotions::default(),
             voters: RwLock::default(),
+            voter_sets: RwLock::default(),
+            vote_term: AtomicU64::new(0),
             followers: Followers::default(),
             log_end: watch::Sender::new(0),
             windows: Mutex::default(),
@@ -164,6 +170,17 @@ impl Replica {
 
     pub(crate) fn update_voters(&self, membership: &StoredMembership) {
         *self.voters.write().expect(UNPOISONED) = membership.voter_ids().collect();
+        let sets = membership.membership().get_joint_config().iter();
+        let sets = sets.map(|voters| voters.iter().copied().map(Member::from_raft_id).collect());
+        *self.voter_sets.write().expect(UNPOISONED) = sets.collect();
+    }
+
+    pub(crate) fn voter_sets(&self) -> Vec<Vec<Member>> {
+        self.voter_sets.read().expect(UNPOISONED).clone()
+    }
+
+    pub(crate) fn record_vote(&self, vote: &Vote) {
+        self.vote_term.fetch_max(vote.leader_id().term, Ordering::SeqCst);
     }
 
     pub(crate) fn record_window(&self, follower: Member, window: Window, now: Instant) {

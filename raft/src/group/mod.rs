@@ -6,6 +6,7 @@
 //! ```text
 //!   membership  the steps of a membership change
 //!   comparison  the digest of the state, and the known differences between replicas
+//!   read_quorum confirms a leader from the terms that its replicas report
 //!   handle      `Group`: propose, read, watch
 //!   proposal    admits a proposal to the inbox
 //!   round       passes the inbox to the core and determines the outcomes
@@ -48,6 +49,7 @@ pub(crate) mod outcome;
 pub(crate) mod proposal;
 mod purge;
 mod purger;
+pub(crate) mod read_quorum;
 pub(crate) mod round;
 pub(crate) mod service;
 pub(crate) mod stall;

@@ -358,6 +358,26 @@ async fn a_deposed_leader_confirms_no_reads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_terms_of_the_replicas_confirm_only_the_newest_leader() {
+    let cluster = Cluster::three_nodes_proxied().await;
+    cluster.produce(1, &["a"]).await;
+    let reports = || cluster.replicas(1).iter().map(|it| it.report_term()).collect::<Vec<_>>();
+    let confirmed_claim = async |nodes: &[NodeId]| {
+        wait_until("a claim is confirmed", async || {
+            let leader = cluster.leader_among(1, nodes).await;
+            let claim = cluster.group(leader, 1).claim(test_deadline()).await.ok()?;
+            claim.is_confirmed_by(&reports()).then_some((leader, claim))
+        })
+        .await
+    };
+    let (old, old_claim) = confirmed_claim(&cluster.ids()).await;
+    cluster.isolate(old, true);
+    let others: Vec<NodeId> = cluster.ids().into_iter().filter(|node| *node != old).collect();
+    confirmed_claim(&others).await;
+    assert!(!old_claim.is_confirmed_by(&reports()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_hundred_groups_elect_leaders() {
     const GROUPS: u64 = 300;
     let mut cluster = Cluster::new(3);
