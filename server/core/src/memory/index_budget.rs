@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use storage::MemoryPart;
 
-/// The memory of an entry that is not in a run yet.
+/// The memory of an entry that is not in a run yet, including its copy during a merge.
 const RECENT_ENTRY_BYTES: usize = 32;
 /// The memory of an entry that a run keeps as a fence for its searches.
 const FENCE_BYTES: usize = 16;

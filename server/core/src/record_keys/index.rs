@@ -7,13 +7,15 @@
 //! The parts cover consecutive offsets, so a lookup visits them from one end and stops early. Runs
 //! of similar size are merged, which keeps their number logarithmic.
 
+use super::recent::{Recent, merge_start};
 use super::run::{Access, Coverage, Entry, Run};
 use super::select::Order;
 use crate::memory::{IndexBudget, decompression};
 use parking_lot::Mutex;
 use protocol::batch::{Compression, RecordBatch};
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap};
+use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -22,8 +24,6 @@ use std::sync::atomic::Ordering;
 use storage::disk::{Disk, RealDisk};
 use twox_hash::XxHash3_64;
 
-/// A run is merged with all later ones once these have this many times its entries.
-const MERGE_RATIO: usize = 3;
 /// The number of entries by which the index of a compacted log must grow, besides doubling, before
 /// it is rebuilt.
 const REBUILD_ENTRIES_MIN: usize = 100_000;
@@ -41,7 +41,7 @@ pub(crate) struct KeyIndex {
 #[derive(Default)]
 struct Parts {
     runs: Arc<Vec<Arc<Run>>>,
-    recent: BTreeSet<Entry>,
+    recent: Recent,
     recent_offsets: Range<u64>,
     /// The number of entries when the index first covered the whole log.
     built_entries: Option<usize>,
@@ -135,9 +135,11 @@ impl KeyIndex {
         }
         let Some(last) = last else { return Ok(()) };
         let end = last.next_offset().cast_unsigned();
+        entries.sort_unstable();
         if self.parts.lock().recent.len() + entries.len() <= entries_max {
+            entries.shrink_to_fit();
             self.change(|parts| {
-                parts.recent.extend(entries);
+                parts.recent.push(entries);
                 parts.recent_offsets.end = end;
             });
             return Ok(());
@@ -145,19 +147,19 @@ impl KeyIndex {
         if !may_write {
             return Err(io::Error::new(io::ErrorKind::StorageFull, "the disk is full"));
         }
-        let start = {
+        let (start, mut all) = {
             let parts = self.parts.lock();
-            entries.extend(&parts.recent);
-            parts.recent_offsets.start
+            (parts.recent_offsets.start, parts.recent.to_vec())
         };
-        entries.sort_unstable();
+        all.extend(entries);
+        all.sort();
         let coverage =
             Coverage { seed: self.seed, offsets: start..end, epoch: last.leader_epoch() };
-        let entries = entries.into_iter().map(Ok);
+        let entries = all.into_iter().map(Ok);
         let run = Run::write(&self.dir, coverage, entries, self.budget.fences_max())?;
         self.change(|parts| {
             Arc::make_mut(&mut parts.runs).push(Arc::new(run));
-            (parts.recent, parts.recent_offsets) = (BTreeSet::new(), end..end);
+            (parts.recent, parts.recent_offsets) = (Recent::default(), end..end);
         });
         Ok(())
     }
@@ -179,10 +181,10 @@ impl KeyIndex {
         let hash = self.hash(key);
         let parts = self.parts.lock();
         let runs = Arc::clone(&parts.runs);
-        let recent = parts.recent.range((hash, offsets.start)..(hash, offsets.end)).map(|it| it.1);
-        let (mut found, last): (Vec<u64>, Vec<u64>) = match order {
-            Order::Oldest => (Vec::new(), recent.take(limit).collect()),
-            Order::Newest => (recent.rev().take(limit).collect(), Vec::new()),
+        let recent = parts.recent.find((hash, offsets), order, limit);
+        let (mut found, last) = match order {
+            Order::Oldest => (Vec::new(), recent),
+            Order::Newest => (recent, Vec::new()),
         };
         drop(parts);
         let mut runs = runs.iter().filter(|run| {
@@ -272,15 +274,6 @@ fn remove_all(runs: &[Arc<Run>]) {
     }
 }
 
-/// Returns the first of the runs that are due to be merged with all later ones.
-fn merge_start(sizes: &[usize]) -> Option<usize> {
-    let mut later: usize = sizes.iter().sum();
-    sizes.iter().position(|size| {
-        later -= size;
-        later > 0 && later >= size * MERGE_RATIO
-    })
-}
-
 /// Returns the numbers of the consecutive runs of one index that reach furthest from `log_start`.
 /// A crash can leave the inputs of a merge, and the runs of an unfinished rebuild.
 fn longest_chain(runs: &[&Coverage], log_start: u64) -> Vec<usize> {
@@ -306,11 +299,14 @@ fn merged(runs: &[Arc<Run>]) -> io::Result<impl Iterator<Item = io::Result<Entry
         heads.extend(source.next().transpose()?.map(|entry| Reverse((entry, number))));
     }
     Ok(std::iter::from_fn(move || {
-        let Reverse((entry, number)) = heads.pop()?;
-        Some(sources.get_mut(number)?.next().transpose().map(|next| {
-            heads.extend(next.map(|next| Reverse((next, number))));
-            entry
-        }))
+        let mut head = heads.peek_mut()?;
+        let Reverse((entry, number)) = *head;
+        match sources.get_mut(number)?.next() {
+            Some(Ok(next)) => *head = Reverse((next, number)),
+            Some(Err(error)) => return Some(Err(error)),
+            None => drop(PeekMut::pop(head)),
+        }
+        Some(Ok(entry))
     }))
 }
 
@@ -368,21 +364,6 @@ mod tests {
         assert!((1..=2900).contains(&index.offsets().start));
         check(&index, &(2900..6000));
         assert!(!dir.path().join("torn").exists());
-    }
-
-    #[test]
-    fn runs_of_similar_size_are_merged() {
-        for (sizes, expected) in [
-            (&[][..], None),
-            (&[0], None),
-            (&[1, 1, 1], None),
-            (&[1, 1, 1, 1], Some(0)),
-            (&[16, 1, 1, 1, 1], Some(1)),
-            (&[4, 4, 4, 1, 1, 1, 1], Some(0)),
-            (&[100, 1, 9], Some(1)),
-        ] {
-            assert_eq!(merge_start(sizes), expected, "{sizes:?}");
-        }
     }
 
     #[test]

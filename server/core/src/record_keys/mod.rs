@@ -3,6 +3,7 @@
 //! ```text
 //!   indexes    which replicas of a node have an index
 //!   index      the offsets of each key's hash: recent ones in memory, all others in runs
+//!   recent     the entries in memory
 //!   run        a sorted file of such entries
 //!   select     cuts the wanted records out of a batch
 //!   condition  versions, and the preconditions of writes
@@ -20,6 +21,7 @@ mod condition;
 mod index;
 mod indexes;
 mod locks;
+mod recent;
 mod run;
 mod select;
 
