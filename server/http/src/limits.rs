@@ -136,6 +136,12 @@ impl Limits {
         shutdown_grace: Duration::from_secs(10),
     };
 
+    /// Returns the maximum number of streams of a key or a prefix (429). An idle one costs little
+    /// more than its connection, and a quarter of the connections remains for other clients.
+    pub(crate) fn key_streams_max(&self) -> usize {
+        self.connections_max - self.connections_max / 4
+    }
+
     /// Returns the limits that apply to a single client.
     pub(crate) fn caller_limits(&self) -> CallerLimits {
         CallerLimits {
@@ -147,6 +153,7 @@ impl Limits {
             requests: self.requests_per_address_max,
             reads: self.reads_per_address_max,
             streams: self.follows_per_address_max,
+            key_streams: self.connections_max.div_ceil(2),
         }
     }
 }

@@ -16,7 +16,7 @@ use raft::NodeId;
 use server_broker::{Broker, LogEnds, LoginPolicy};
 use server_core::client_limits::Callers;
 use server_core::client_limits::{Budget, ConcurrencyLimit, ConcurrencyPermit, MemoryPool};
-use server_core::client_limits::{DecompressionLimiter, UnfinishedBatches};
+use server_core::client_limits::{DecompressionLimiter, StreamLimits, UnfinishedBatches};
 use server_core::error::{Error, ErrorKind};
 use server_core::security::Tls;
 use server_core::tasks::Tasks;
@@ -98,7 +98,10 @@ impl HttpState {
         let budget = |bytes_max, description| {
             Budget::new(vec![MemoryPool::new(bytes_max, description)], Arc::clone(&limiter))
         };
-        let follows = ConcurrencyLimit::new(limits.follows_max, "streams that follow a log");
+        let follows = Arc::new(StreamLimits {
+            logs: ConcurrencyLimit::new(limits.follows_max, "streams that follow a log"),
+            keys: ConcurrencyLimit::new(limits.key_streams_max(), "streams of keys"),
+        });
         let request_budget =
             budget(limits.bodies_bytes_max, "request body bytes").within(&memory.incoming);
         let response_budget =
@@ -114,7 +117,7 @@ impl HttpState {
             request_limit: ConcurrencyLimit::new(limits.requests_max, "requests in flight"),
             read_limit: ConcurrencyLimit::new(limits.reads_max, "read requests in flight"),
             request_budget,
-            response_budget: response_budget.with_stream_limit(&follows),
+            response_budget: response_budget.with_stream_limits(follows),
             stream_pace: StreamPace::new(),
             shared_chunks: SharedChunks::default(),
             schema_decoder: SchemaDecoder::new(broker.clone(), registry),

@@ -66,6 +66,7 @@ impl KafkaState {
             requests: 0,
             reads: 0,
             streams: 0,
+            key_streams: 0,
         };
         Self(Arc::new(Inner {
             outgoing: Budget::of(memory.outgoing.clone()),

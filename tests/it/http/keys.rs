@@ -428,3 +428,28 @@ async fn a_stream_has_only_its_keys_and_resumes_without_a_gap() {
     server.stop().await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn streams_of_keys_have_a_limit_of_their_own() {
+    let (cluster, _) = start_one_node("t", 1).await;
+    let limits = Limits { follows_max: 0, connections_max: 8, ..Limits::default() };
+    let server = HttpServer::start(cluster.broker(0), limits).await;
+    let client = server.client();
+    let mut open = Vec::new();
+    for (query, expected) in [
+        ("offset=0", 429),
+        ("key=a", 200),
+        ("key=b", 200),
+        ("key=b", 200),
+        ("key_prefix=c", 200),
+        ("key=d", 429),
+    ] {
+        let request = client.get(&format!("/v1/topics/t/records?{query}&follow=true"));
+        let response = request.header("accept", "application/x-ndjson").send().await.unwrap();
+        assert_eq!(response.status(), expected, "{query}");
+        open.push(response);
+    }
+    drop(open);
+    server.stop().await;
+    cluster.stop().await;
+}

@@ -31,6 +31,15 @@ pub struct ConcurrencyLimit {
     description: &'static str,
 }
 
+/// The limits on the streams of one address, or of a node.
+#[derive(Debug)]
+pub struct StreamLimits {
+    /// Streams that read a log, and searches.
+    pub logs: ConcurrencyLimit,
+    /// Streams of a key or a prefix. They read nothing until a record matches, so many more fit.
+    pub keys: ConcurrencyLimit,
+}
+
 /// One permit from each of several concurrency limits, released on drop.
 #[derive(Debug)]
 pub struct ConcurrencyPermit {
@@ -45,8 +54,8 @@ pub struct Budget {
     node_pool: Option<MemoryPool>,
     /// The one among `pools` that belongs to a single connection.
     connection_pool: Option<MemoryPool>,
-    /// The limits on the client's streams that follow a log.
-    stream_limits: Vec<ConcurrencyLimit>,
+    /// The limits on the client's streams.
+    stream_limits: Vec<Arc<StreamLimits>>,
     /// The permits for large decompressions.
     pub decompressions: Arc<DecompressionLimiter>,
 }
@@ -172,15 +181,20 @@ impl Budget {
         ))
     }
 
-    /// Adds another limit on the streams that follow a log.
-    pub fn with_stream_limit(mut self, limit: &ConcurrencyLimit) -> Self {
-        self.stream_limits.push(limit.clone());
+    /// Adds further limits on streams.
+    pub fn with_stream_limits(mut self, limits: Arc<StreamLimits>) -> Self {
+        self.stream_limits.push(limits);
         self
     }
 
     /// Acquires a permit for one more stream that follows a log.
     pub fn try_acquire_stream(&self) -> Result<ConcurrencyPermit, Error> {
-        ConcurrencyPermit::try_acquire(&self.stream_limits)
+        ConcurrencyPermit::try_acquire(self.stream_limits.iter().map(|limits| &limits.logs))
+    }
+
+    /// Acquires a permit for one more stream of a key or a prefix.
+    pub fn try_acquire_key_stream(&self) -> Result<ConcurrencyPermit, Error> {
+        ConcurrencyPermit::try_acquire(self.stream_limits.iter().map(|limits| &limits.keys))
     }
 
     /// Returns an empty reservation against this budget.

@@ -20,7 +20,7 @@ mod unauthenticated;
 mod unfinished_batches;
 
 pub use budget::{
-    Budget, ConcurrencyLimit, ConcurrencyPermit, MemoryReservation, ResponseBuffer,
+    Budget, ConcurrencyLimit, ConcurrencyPermit, MemoryReservation, ResponseBuffer, StreamLimits,
     with_reservation,
 };
 pub use decompression::{DecompressionLimiter, INLINE_BYTES_MAX, block_if_large};
@@ -59,6 +59,8 @@ pub struct CallerLimits {
     pub reads: usize,
     /// The maximum number of streams per address that follow a log.
     pub streams: usize,
+    /// The maximum number of streams per address that follow a key or a prefix.
+    pub key_streams: usize,
 }
 
 /// The connected client addresses. There is at most one entry per open connection.
@@ -83,7 +85,7 @@ struct MemoryPools {
 struct AddressConcurrencyLimits {
     requests: ConcurrencyLimit,
     reads: ConcurrencyLimit,
-    streams: ConcurrencyLimit,
+    streams: Arc<StreamLimits>,
 }
 
 /// The state of an address that has at least one connection.
@@ -191,10 +193,13 @@ impl AddressState {
         let concurrency = AddressConcurrencyLimits {
             requests: ConcurrencyLimit::new(limits.requests, "in-flight requests of this address"),
             reads: ConcurrencyLimit::new(limits.reads, "in-flight read requests of this address"),
-            streams: ConcurrencyLimit::new(
-                limits.streams,
-                "streams that follow a log for this address",
-            ),
+            streams: Arc::new(StreamLimits {
+                logs: ConcurrencyLimit::new(
+                    limits.streams,
+                    "streams that follow a log for this address",
+                ),
+                keys: ConcurrencyLimit::new(limits.key_streams, "streams of keys for this address"),
+            }),
         };
         Self { connections: 0, pools, concurrency }
     }
@@ -233,7 +238,7 @@ impl Caller {
     /// and connection.
     pub fn response_budget(&self, node: &Budget) -> Budget {
         let budget = node.with_pools([&self.0.address_pools.responses, &self.0.pools.responses]);
-        budget.with_stream_limit(&self.0.concurrency.streams)
+        budget.with_stream_limits(Arc::clone(&self.0.concurrency.streams))
     }
 }
 
@@ -276,6 +281,7 @@ mod tests {
             requests: 1,
             reads: 1,
             streams: 1,
+            key_streams: 1,
         };
         Arc::new(Callers::new(limits))
     }

@@ -165,7 +165,11 @@ impl FollowStreamOptions {
             page_decoder,
             budget,
         } = self;
-        let permit = budget.try_acquire_stream()?;
+        let permit = if keys.is_some() {
+            budget.try_acquire_key_stream()
+        } else {
+            budget.try_acquire_stream()
+        }?;
         if fetches.len() > PARTITIONS_MAX {
             let message = format!(
                 "{} partitions in one stream; the limit is {PARTITIONS_MAX}",
