@@ -1,13 +1,16 @@
-//! A node with stale metadata must not report a stored request as `not_appended`.
+//! A node with stale metadata must not report a stored request as `not_appended`, or its key as
+//! absent.
 
 use crate::harness::embedded::{Cluster, eventually, stable_leaders};
 use crate::harness::http::send;
+use futures::future::join_all;
 use serde_json::{Value, json};
 use testbed::Fault;
 
 async fn produce(cluster: &Cluster, node: usize, path: &str) -> (u16, Value) {
     let line = format!("POST /v1/topics/{path}/records?timeout_ms=3000");
-    let request = cluster.client(node).line(&line, &json!({"records": [{"value": "once"}]}));
+    let request =
+        cluster.client(node).line(&line, &json!({"records": [{"key": "k", "value": "once"}]}));
     send(request.header("idempotency-key", "k")).await
 }
 
@@ -47,10 +50,23 @@ async fn a_retry_through_a_node_with_stale_metadata_is_not_reported_as_not_appen
         assert!(error["outcome"] == "unknown" && error["retriable"] == true, "{path}: {error}");
     }
 
+    // The node must not take a key for absent because it lacks its topic or partition.
+    let read_key = async |node: usize, topic: &str| {
+        send(cluster.client(node).get(&format!("/v1/topics/{topic}/keys/k"))).await
+    };
+    let topics = paths.map(|path| path.split('/').next().unwrap());
+    for (status, error) in join_all(topics.map(|topic| read_key(stale, topic))).await {
+        assert!(status >= 500 && error["retriable"] == true, "{error}");
+    }
+
     links[stale].set(Fault::None);
     for path in paths {
         let body = produce_until(&cluster, stale, path, 200).await;
         assert_eq!(body["offsets"][0]["duplicate"], true, "{path}: {body}");
+    }
+    for topic in topics {
+        let is_read = async || (read_key(stale, topic).await.1["value"] == "once").then_some(());
+        eventually("the key is read", is_read).await;
     }
     for path in ["missing", "grown/partitions/2"] {
         assert_eq!(produce_until(&cluster, stale, path, 404).await["outcome"], "not_appended");

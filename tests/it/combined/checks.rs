@@ -145,9 +145,14 @@ impl World {
             |it: &&Value| open.is_none_or(|open| it["offset"].as_u64() < Some(open.offset));
         let keys: BTreeSet<&str> = log.writes.iter().map(|write| write.key.as_str()).collect();
         for (node, key) in (0..self.source.cluster.nodes.len()).zip(keys) {
-            let query = format!("partition={partition}&read=leader&max_records=10000");
+            // A linearizable read would wait for the open transaction.
+            let read = if open.is_some() { "leader" } else { "linearizable" };
+            let query = format!("partition={partition}&read={read}&max_records=10000");
             let line = format!("GET topics/{topic}/keys/{key}/records?{query}");
             let (status, history) = self.send(node, &line, None, &Value::Null).await;
+            if open.is_none() && history["retriable"] == true {
+                return Err(format!("{line}: {history}"));
+            }
             assert_eq!(status, 200, "{line}: {history}");
             let records = history["records"].as_array().unwrap();
             for record in records {

@@ -5,13 +5,12 @@
 
 use super::Keys;
 use super::watch::{READ_BYTES, Subscription, Watched, fetch_at};
-use crate::replicas::{Fetch, Fetched};
+use crate::replicas::{Fetch, Fetched, page_of};
 use protocol::api::Isolation;
-use protocol::batch::RecordBatch;
 use protocol::{PartitionId, TopicName};
 use server_core::error::{Error, ErrorKind};
-use server_core::partition::{KeyQuery, LogEnds};
-use server_core::record_keys::{KeyRecord, KeySelector, Order, Selection};
+use server_core::partition::KeyQuery;
+use server_core::record_keys::{KeySelector, Order, Selection};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -24,8 +23,6 @@ use uuid::Uuid;
 const SCANNED_OFFSETS_MAX: u64 = 4096;
 /// How long a scan waits. Another stream may have started the watch behind an open transaction.
 const SCAN_WAIT: Duration = Duration::from_millis(200);
-/// The maximum number of records in one page.
-const RECORDS_MAX: usize = 1000;
 
 /// The reader of one stream.
 pub struct KeyFollower {
@@ -109,23 +106,25 @@ impl KeyFollower {
         if let KeySelector::Key(key) = &self.selector
             && offsets.end - from > SCANNED_OFFSETS_MAX
         {
-            let (order, records_max) = (Order::Oldest, RECORDS_MAX);
-            let query = KeyQuery { offsets, order, records_max, ..KeyQuery::newest(key.clone()) };
+            let query = KeyQuery::oldest(key.clone(), offsets);
             let page = self.keys.read(&self.topic, PartitionId(partition), query).await?;
             if from < page.ends.log_start {
                 // The fetch fails unless the topic allows a reader to skip removed offsets.
                 let fetch = fetch_at(&self.topic, partition, from, 1);
                 self.keys.replicas.read(fetch, Isolation::Committed).await?;
             }
-            return page_of(from..page.remaining.start, &page.records, page.ends);
+            return page_of(from..page.remaining.start, &page.records, page.ends)
+                .map_err(|it| unreadable(&it));
         }
         let bytes_max = if offsets.end - from == 1 { 1 } else { READ_BYTES };
         let fetch = Fetch { wait: SCAN_WAIT, ..fetch_at(&self.topic, partition, from, bytes_max) };
         let read = self.keys.replicas.read(fetch, Isolation::Committed).await?.fetched;
         let all = read.from..u64::MAX;
-        let selection = Selection::new(self.selector.clone(), all, Order::Oldest, RECORDS_MAX);
+        let selection =
+            Selection::new(self.selector.clone(), all, Order::Oldest, KeyQuery::PAGE_RECORDS);
         let selection = selection.add(read.batches).await.map_err(|it| unreadable(&it))?;
         page_of(from..selection.remaining.start, &selection.records, read.tail)
+            .map_err(|it| unreadable(&it))
     }
 }
 
@@ -137,16 +136,6 @@ fn unread(next: u64, covered: u64, watched: &Watched) -> Range<u64> {
         Some(matches) => next.max(matches.start.min(watched.next))..matches.end,
         None => next.max(watched.next)..next.max(watched.next),
     }
-}
-
-/// Returns the page of the records that were selected among `offsets`.
-fn page_of(offsets: Range<u64>, records: &[KeyRecord], tail: LogEnds) -> Result<Fetched, Error> {
-    let batches = records.iter().map(|record| record.batch().map_err(|it| unreadable(&it)));
-    let mut batches = batches.collect::<Result<Vec<_>, _>>()?;
-    if records.last().map_or(offsets.start, |last| last.offset + 1) < offsets.end {
-        batches.push(RecordBatch::hole(offsets.end.cast_signed() - 1, 1));
-    }
-    Ok(Fetched { from: offsets.start, batches, tail })
 }
 
 fn unreadable(error: &dyn std::error::Error) -> Error {

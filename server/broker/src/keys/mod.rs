@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   Keys ── finds the partition of a key, its newest record and its history
+//!     ├── query    ── calls the leaders of the partitions, and confirms them
 //!     ├── follower ── the next records of a stream that has a key or a prefix
 //!     ├── watch    ── reads new records once for all such streams of a topic
 //!     └── indexer  ── keeps this node's indexes up to date, and removes unused ones
@@ -13,24 +14,24 @@
 
 mod follower;
 mod indexer;
+mod query;
 mod watch;
 
 pub use follower::{KeyFollower, StreamPosition};
 pub(crate) use indexer::{Indexer, KeepIndex};
 
-use crate::replicas::{KEY_WAIT_MAX, QueryKey, READ_TIMEOUT, Replicas, undecided_key};
-use crate::routing::{Router, Target};
+use crate::replicas::{KEY_WAIT_MAX, READ_TIMEOUT, Replicas, undecided_key};
+use crate::routing::Router;
 use bytes::Bytes;
 use protocol::levels::KEYS_LEVEL;
 use protocol::partitioner::{Murmur2, Partitioner};
 use protocol::{PartitionId, TopicName};
+use query::TopicQuery;
 use server_core::error::{Error, ErrorKind};
-use server_core::fan_out::join_all;
 use server_core::metadata::Topic;
-use server_core::partition::{Freshness, KeyPage, KeyQuery};
+use server_core::partition::{KeyPage, KeyQuery};
 use server_core::record_keys::{KEY_BYTES_MAX, KeyPlacement, KeyRecord, KeyVersion, quote_key};
 use server_core::tasks::{Tasks, boxed};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
@@ -130,17 +131,19 @@ impl Keys {
         let shape =
             |topic: Result<Arc<Topic>, Error>| topic.ok().map(|it| (it.id, it.partition_count()));
         loop {
-            // The topic may have been created, replaced or extended unknown to this node.
-            let confirmed = async {
-                if lookup == Lookup::Leader {
-                    return Ok(());
-                }
-                self.router.linearizable_image(deadline).await.map(drop)
-            };
             let seen = topic();
-            let finding = async { self.find_in(&*seen.clone()?, address, lookup, deadline).await };
-            let (confirmed, found) = futures::join!(confirmed, Box::pin(finding));
-            confirmed?;
+            let found = match &seen {
+                Ok(topic) => Box::pin(self.find_in(topic, address, lookup, deadline)).await,
+                Err(error) => Err(error.clone()),
+            };
+            // The topic may have been created, replaced or extended unknown to this node. A query
+            // that has reached all partitions has confirmed the metadata already.
+            let is_unknown = found.as_ref().is_err_and(|error| {
+                matches!(error.kind, ErrorKind::UnknownTopic | ErrorKind::UnknownPartition)
+            });
+            if is_unknown && lookup != Lookup::Leader {
+                Box::pin(self.router.linearizable_image(deadline)).await?;
+            }
             if shape(seen) == shape(topic()) {
                 return found;
             }
@@ -161,11 +164,8 @@ impl Keys {
         };
         let query =
             KeyQuery { skips_undecided: lookup == Lookup::Leader, ..KeyQuery::newest(key.clone()) };
-        let freshness =
-            if lookup == Lookup::Leader { Freshness::Leader } else { Freshness::Linearizable };
-        let call =
-            QueryKey { query, freshness, locates: lookup == Lookup::Partition, others: Vec::new() };
-        let mut pages = self.query_all(name, &partitions, &call, deadline).await?;
+        let querying = TopicQuery { keys: self, topic: name, query: &query, lookup, deadline };
+        let mut pages = querying.run(&partitions).await?;
         let is_stray = |page: &KeyPage| page.records.first().is_some_and(|it| it.is_stray);
         let is_complete = topic.settings.cleaning().is_none()
             && pages.values().all(|page| page.is_complete && !is_stray(page));
@@ -198,54 +198,14 @@ impl Keys {
     ) -> Result<KeyPage, Error> {
         let _permit = self.replicas.admission().fetch()?;
         let deadline = Instant::now() + KEY_WAIT_MAX + READ_TIMEOUT;
-        let call =
-            QueryKey { query, freshness: Freshness::Leader, locates: false, others: Vec::new() };
-        let mut pages = self.query_all(topic, &[partition], &call, deadline).await?;
+        let lookup = Lookup::Leader;
+        let querying = TopicQuery { keys: self, topic, query: &query, lookup, deadline };
+        let mut pages = querying.run(&[partition]).await?;
         let page = pages.remove(&partition.0).expect("the partition was queried");
         if page.awaited_producer().is_some() {
-            return Err(undecided_key(topic.as_str(), &call.query.key));
+            return Err(undecided_key(topic.as_str(), &query.key));
         }
         Ok(page)
-    }
-
-    /// Runs a query in each partition. Those whose leader is unknown or has changed get a call of
-    /// their own.
-    async fn query_all(
-        &self,
-        topic: &TopicName,
-        partitions: &[PartitionId],
-        call: &QueryKey,
-        deadline: Instant,
-    ) -> Result<BTreeMap<u32, KeyPage>, Error> {
-        let image = self.router.image();
-        let mut by_leader = BTreeMap::<_, Vec<_>>::new();
-        for partition in partitions {
-            let placement = image.partition(topic, *partition)?.1;
-            let leader = self.router.likely_leader(placement.group).ok_or(*partition);
-            by_leader.entry(leader).or_default().push((partition.0, placement));
-        }
-        let mut pending: Vec<_> = by_leader.into_values().collect();
-        let mut pages = BTreeMap::new();
-        while !pending.is_empty() {
-            let calls =
-                pending.iter().filter_map(|group| group.split_first()).map(|(first, rest)| {
-                    let target = Target::from_placement(format!("{topic}-{}", first.0), first.1);
-                    let others = rest.iter().map(|(_, placement)| placement.group).collect();
-                    let call = QueryKey { others, ..call.clone() };
-                    async move { self.router.route(&*self.replicas, &target, call, deadline).await }
-                });
-            let replies = join_all(calls.collect::<Vec<_>>()).await;
-            for (group, reply) in std::mem::take(&mut pending).into_iter().zip(replies) {
-                let mut results = reply?.0.into_iter();
-                for (partition, placement) in group {
-                    match results.next().flatten() {
-                        Some(page) => drop(pages.insert(partition, page?)),
-                        None => pending.push(vec![(partition, placement)]),
-                    }
-                }
-            }
-        }
-        Ok(pages)
     }
 }
 

@@ -90,7 +90,9 @@ pub(super) use follower_leases::ConfirmFollower;
 pub(super) use held_back::GetHeldBack;
 pub(super) use history::{GetHistory, GetTransactionHistory};
 pub use idempotence::Idempotence;
-pub(super) use key_queries::{KEY_WAIT_MAX, QueryKey, undecided_key};
+pub(super) use key_queries::{
+    Confirmation, KEY_WAIT_MAX, Purpose, QueryKey, page_of, undecided_key,
+};
 pub use keys::KeyedRequest;
 pub(super) use keys::{AppendKeyed, ClaimKey, FindKey};
 pub use leader_append::{LocalAppendResult, StartedAppend};

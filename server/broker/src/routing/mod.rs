@@ -37,6 +37,7 @@ mod permits;
 mod permitted;
 mod relay;
 mod revision;
+mod survey;
 
 pub use call::NotServed;
 pub(crate) use call::{
@@ -53,6 +54,7 @@ pub(crate) use permits::Permit;
 pub(crate) use permitted::GetPermit;
 pub(crate) use relay::RELAY_KIND;
 pub(crate) use revision::ConfirmRevision;
+pub(crate) use survey::{Reports, Survey, has_majority};
 
 use bytes::Bytes;
 use call::CallContext;

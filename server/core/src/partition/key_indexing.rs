@@ -56,6 +56,11 @@ impl PartitionKeys {
         Self { partition, indexes }
     }
 
+    /// Returns whether the replica has an index, or is about to get one.
+    pub fn has_index(&self) -> bool {
+        self.indexes.has(self.partition.group.id())
+    }
+
     /// Does a bounded amount of work on the index, and returns whether more is left.
     pub async fn maintain(&self) -> Result<bool, KeyError> {
         let group = &self.partition.group;

@@ -10,7 +10,7 @@ use crate::memory::attach;
 use crate::record_keys::{Access, KeyIndex, KeyRecord, KeySelector, Order, Selection};
 use bytes::Bytes;
 use protocol::api::Isolation;
-use raft::Term;
+use raft::{LeaderClaim, Term};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::ops::Range;
@@ -46,6 +46,14 @@ pub struct KeyPage {
 }
 
 impl KeyQuery {
+    /// The maximum number of records in a page of a stream or a search.
+    pub const PAGE_RECORDS: usize = 1000;
+
+    /// Returns the query for the first page of a key's records among `offsets`.
+    pub fn oldest(key: Bytes, offsets: Range<u64>) -> Self {
+        Self { offsets, order: Order::Oldest, records_max: Self::PAGE_RECORDS, ..Self::newest(key) }
+    }
+
     /// Returns the query for the newest record of a key.
     pub fn newest(key: Bytes) -> Self {
         let offsets = 0..u64::MAX;
@@ -86,6 +94,12 @@ impl PartitionKeys {
         }
     }
 
+    /// Returns the claim by which the caller can confirm that this replica leads.
+    pub async fn claim(&self, deadline: Instant) -> Result<LeaderClaim, PartitionReadError> {
+        self.partition.leader_term()?;
+        Ok(self.partition.group.claim(deadline).await?)
+    }
+
     /// Runs a query on the leader. Until `deadline`, it waits for the index, and for a transaction
     /// that has the first record, if it `waits_for` its producer.
     pub async fn query(
@@ -118,11 +132,11 @@ impl PartitionKeys {
     }
 
     /// Runs a query that decides where a key is written. If the partition lacks the key, it waits
-    /// for a conditional write of that key in flight, which may be creating it.
+    /// for a conditional write of that key in flight, which may be creating it. The caller confirms
+    /// the leader.
     pub async fn locate(&self, query: &KeyQuery, deadline: Instant) -> Result<KeyPage, KeyError> {
         let locks = &self.partition.state.keys.locks;
         loop {
-            self.confirm(Freshness::Linearizable, deadline).await?;
             // This precedes the read, so a write that finishes in between is in the page.
             let is_locked = locks.is_locked(&query.key);
             let page = self.query(query, |_| false, deadline).await?;
@@ -131,6 +145,8 @@ impl PartitionKeys {
             }
             let released = timeout_at(deadline, locks.lock(vec![query.key.clone()])).await;
             drop(released.map_err(|_elapsed| PartitionReadError::TimedOut)?);
+            // The write may have ended with its term, and a later leader may have committed it.
+            self.confirm(Freshness::Linearizable, deadline).await?;
         }
     }
 
