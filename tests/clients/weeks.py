@@ -313,12 +313,29 @@ def a_chosen_retention_is_a_hard_limit() -> None:
         assert_equal(receive(nodes, "jobs")["value"], "d")
 
 
+def a_key_lasts_as_long_as_its_records() -> None:
+    with cluster() as nodes:
+        nodes.create("kept", retention_ms=-1)
+        nodes.create("expiring")
+        for topic in ("kept", "expiring"):
+            nodes.append(topic, "ab", key="k")
+            assert_equal(nodes.api("GET", f"/v1/topics/{topic}/keys/k")["value"], "b")
+        nodes.go_to(30)
+        nodes.await_deletion("expiring")
+        assert_equal(nodes.call("GET", "/v1/topics/expiring/keys/k")["error_code"], 40411)
+        for topic, values, is_complete in (("kept", "abc", True), ("expiring", "c", False)):
+            nodes.append(topic, "c", key="k")
+            history = nodes.api("GET", f"/v1/topics/{topic}/keys/k/records")
+            assert_equal(([it["value"] for it in history["records"]], history["complete"]), (list(values), is_complete))
+
+
 STEPS = [
     waiting_scheduled_and_dead_jobs_outlast_a_month,
     a_group_resumes_after_a_month,
     slow_groups_hold_their_unread_records,
     records_without_an_active_reader_last_a_week,
     a_chosen_retention_is_a_hard_limit,
+    a_key_lasts_as_long_as_its_records,
     a_data_directory_keeps_its_offsets_for_eight_days,
 ]
 run_steps("weeks", STEPS)

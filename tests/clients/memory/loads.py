@@ -241,6 +241,31 @@ def compaction(cluster):
         cluster.until(lambda first=first: json.loads(first())["records"][0]["offset"] > 500_000)
 
 
+def keys(cluster):
+    """Indexes of six million keys are built while clients read and follow keys."""
+    count, partitions = 250_000, range(24)
+    cluster.create_topic("t", len(partitions))
+    for partition in partitions:
+        produce(cluster, "t", [partition], count, b"v", key=lambda number, partition=partition: f"{partition}-{number}")
+
+    def read(number):
+        for key in (f"{number % len(partitions)}-{offset}" for offset in range(number, count, 5000)):
+            assert json.loads(cluster.call(number, "GET", f"/v1/topics/t/keys/{key}"))["key"] == key
+
+    with ExitStack() as sockets:
+        streams = [sockets.enter_context(connect(cluster.http[number % 3 + 1])) for number in range(cluster.limit // MIB * 4)]
+        together(*(partial(read, number) for number in range(60)))
+        for number, stream in enumerate(streams):
+            get = f"GET /v1/topics/t/records?key=0-{number} HTTP/1.1\r\nHost: 127.0.0.1\r\nAccept: text/event-stream\r\n\r\n"
+            stream.settimeout(DEADLINE_SECONDS)
+            stream.sendall(get.encode())
+            assert stream.recv(12) == b"HTTP/1.1 200"
+        for number, stream in enumerate(streams):
+            with stream.makefile("rb") as lines:
+                assert f'"key":"0-{number}"'.encode() in next(line for line in lines if line.startswith(b"data:"))
+    assert cluster.metric('ottla_memory_bytes{part="record_keys"}') <= len(NODES) * cluster.limit / 64
+
+
 def restore(cluster):
     cluster.create_topic("t", 48)
     produce(cluster, "t", range(48), 150)
@@ -260,7 +285,7 @@ def tiering(cluster):
 
 
 STEPS = [readers, stalled_readers, producers, tiny_records, large_records, compressed, connections, queue_workers]
-STEPS += [returning_node, moves, compaction, restore, tiering]
+STEPS += [returning_node, moves, compaction, keys, restore, tiering]
 
 
 def run(step):

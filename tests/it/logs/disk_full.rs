@@ -156,6 +156,51 @@ async fn a_node_starts_on_a_disk_without_inodes_and_reports_it_as_full() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_key_is_read_on_a_full_disk_unless_its_index_needs_space() {
+    let Some(disk) = SmallDisk::mount() else {
+        eprintln!("skipped: a small file system cannot be mounted here (needs root)");
+        return;
+    };
+    let cluster = start_on_disk(&disk, 8 << 20).await;
+    // An index keeps at most 65,536 entries in memory.
+    let records: Vec<_> =
+        (0..70_000).map(|it| json!({"key": format!("k{it}"), "value": it.to_string()})).collect();
+    for topic in ["indexed", "unindexed", "full"] {
+        create_unreplicated_topic(&cluster, topic).await;
+        let path = format!("/v1/topics/{topic}/records");
+        assert_eq!(
+            call_node(&cluster, Method::POST, &path, json!({"records": records})).await.0,
+            200
+        );
+    }
+    let read = async |topic: &str| {
+        http::send(cluster.http(0).get(&format!("/v1/topics/{topic}/keys/k69999"))).await.1
+    };
+    let await_value = async |topic: &str| {
+        eventually("the key is read", async || {
+            let body = read(topic).await;
+            assert!(body["value"] == "69999" || body["retriable"] == true, "{body}");
+            (body["value"] == "69999").then_some(())
+        })
+        .await;
+    };
+    await_value("indexed").await;
+    let value = "z".repeat(VALUE_BYTES);
+    while try_produce(&cluster, "full", &value).await.0 == 200 {}
+
+    await_value("indexed").await;
+    eventually("the error names the disk", async || {
+        let error = read("unindexed").await;
+        assert_eq!(error["retriable"], true, "{error}");
+        error["message"].as_str().unwrap().contains("the disk is full").then_some(())
+    })
+    .await;
+    let deletion = "/v1/topics/full?accept_loss=true";
+    assert_eq!(call_node(&cluster, Method::DELETE, deletion, Value::Null).await.0, 204);
+    await_value("unindexed").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_rejects_writes_early_and_still_allows_freeing_space() {
     let Some(disk) = SmallDisk::mount() else {
         eprintln!("skipped: a small file system cannot be mounted here (needs root)");

@@ -5,6 +5,7 @@ mod caching;
 mod certificates;
 mod disks;
 mod event_source;
+mod keys;
 mod mismatches;
 mod moments;
 pub mod node;
