@@ -28,6 +28,10 @@ KEYED = {f"{load}-{logs}": (load, logs) for load in ("keyed", "keyed-group") for
 KEYED |= {"keyed-wide-288": ("keyed-wide", 288), "keyed-steady-288": ("keyed-steady", 288), "keyed-slow-288": ("keyed-steady", 288)}
 KEYED_RATES = {"keyed-steady-288": 5000, "keyed-slow-288": 500}
 UNDER_WAY |= dict.fromkeys(KEYED, 8192) | {"keyed-wide-288": 320_000}
+# The cells of requests by key. The first two only read, so they prove no tier.
+KEY_READS = ("key-get", "key-history")
+BY_KEY = (*KEY_READS, "key-update")
+UNDER_WAY |= dict.fromkeys(BY_KEY, 64)
 # At a fixed rate, one sync is taken to cover at most the records of this period.
 FIXED_RATE_SYNC_SECONDS = 0.05
 # Two followers receive each record, but one of them may lag behind.
@@ -169,7 +173,7 @@ def watched(program: Path, cluster: Cluster, cell: str, settings: Settings, coun
         "fsyncs_per_thousand": per_thousand,
         "fsyncs_counted_by": counter.name,
         "written_per_byte": written / (result["records"] * RECORD_BYTES),
-        "tier_proven": cell == "catch-up" or proves(cluster.tier, per_thousand, under_way),
+        "tier_proven": cell in ("catch-up", *KEY_READS) or proves(cluster.tier, per_thousand, under_way),
         # Cores that neither brokers nor load used: other work on the machine, and the kernel's own.
         "others_cores": max(0.0, busy - brokers - clients) / result["seconds"],
         "load_average": os.getloadavg()[0],

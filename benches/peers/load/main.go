@@ -28,7 +28,7 @@ func main() {
 	system := flag.String("system", "", "ottla, ottla-kafka, kafka, nats, rabbitmq or etcd")
 	addresses := flag.String("addresses", "", "host:port of each node, in the nodes' order")
 	tier := flag.String("tier", string(MajorityFsync), "leader-cache, majority-cache or majority-fsync")
-	cell := flag.String("cell", "single", "single, batched, transactional, small-transactions, live, catch-up, end-to-end, keyed, keyed-group, keyed-steady, keyed-wide, queue-1, queue-10 or failover")
+	cell := flag.String("cell", "single", "single, batched, transactional, small-transactions, live, catch-up, end-to-end, keyed, keyed-group, keyed-steady, keyed-wide, key-get, key-history, key-update, queue-1, queue-10 or failover")
 	name := flag.String("name", "peers", "what the logs are called")
 	logs := flag.Int("logs", 6, "partitions, streams or queues")
 	rate := flag.Int("rate", 1000, "records per second in the cells with a fixed rate")
@@ -86,6 +86,8 @@ func measure(system System, plan Plan, spans Spans) (result Result, err error) {
 		return consume(system, plan, spans)
 	case Keyed, KeyedGroup, KeyedSteady, KeyedWide:
 		return keyed(system, plan, spans)
+	case KeyGet, KeyHistory, KeyUpdate:
+		return requestByKey(system, plan.Cell, spans)
 	case QueueOne, QueueTen:
 		return processQueue(system, perReceive[plan.Cell], spans)
 	default:

@@ -56,6 +56,9 @@ func openNats(ctx context.Context, plan Plan) (System, error) {
 		if perReceive[plan.Cell] > 0 {
 			config.Retention = jetstream.WorkQueuePolicy
 		}
+		if plan.Cell.isByKey() {
+			config.Subjects, config.AllowDirect = []string{system.stream(log) + ".>"}, true
+		}
 		err := until(ctx, func() error {
 			// A request that is sent before the servers have elected a leader gets no response.
 			ctx, cancel := context.WithTimeout(ctx, natsRequestTimeout)

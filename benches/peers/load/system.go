@@ -45,6 +45,10 @@ const (
 	// QueueOne and QueueTen: workers process a backlog, with one or ten records per receive.
 	QueueOne Cell = "queue-1"
 	QueueTen Cell = "queue-10"
+	// KeyGet, KeyHistory and KeyUpdate: callers read the latest value of a key, read its history, or write it if it is unchanged.
+	KeyGet     Cell = "key-get"
+	KeyHistory Cell = "key-history"
+	KeyUpdate  Cell = "key-update"
 	// Failover: a record every few milliseconds, while leaders are killed.
 	Failover Cell = "failover"
 )
