@@ -1,15 +1,19 @@
 //! Evens out the load of the brokers that are up, and then their preferred leaders.
 //!
 //! Every move leaves both of its brokers below the load that its source had, so balancing ends.
+//!
+//! The leaders of partitions and those of coordinators are evened out separately. A coordinator
+//! does little work, so a broker that leads none must not get all partitions in return.
 
 use super::outcome::Reason;
 use super::projection::{Projection, Purpose};
 use super::racks;
 use super::snapshot::placements;
 use raft::{GroupId, NodeId};
-use server_core::metadata::Placement;
+use server_core::metadata::{Image, Placement};
 use std::collections::{BTreeMap, BTreeSet};
 use storage::planted;
+use uuid::Uuid;
 
 /// The tolerated imbalance is 1/N. Below it, a move costs more than it gains.
 const TOLERANCE_DIVISOR: u64 = 10;
@@ -24,12 +28,49 @@ struct Replica {
     is_preferred_leader: bool,
 }
 
+/// A set of groups whose preferred leaders are counted together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Scope {
+    Coordinators,
+    Partitions,
+    Topic(Uuid),
+}
+
+impl Scope {
+    /// Returns the scope that is evened out, and for a partition also that of its topic.
+    fn of(image: &Image, group: GroupId) -> (Self, Option<Self>) {
+        match image.group(group) {
+            Some((_, _, topic, _)) => (Self::Partitions, Some(Self::Topic(topic.id))),
+            None => (Self::Coordinators, None),
+        }
+    }
+}
+
+/// The number of groups for which each broker is the preferred leader.
+#[derive(Debug, Default)]
+struct Leaders(BTreeMap<(Scope, NodeId), u64>);
+
+impl Leaders {
+    fn count(&self, scope: Scope, node: NodeId) -> u64 {
+        self.0.get(&(scope, node)).copied().unwrap_or(0)
+    }
+
+    fn change(&mut self, image: &Image, group: GroupId, from: Option<NodeId>, to: NodeId) {
+        let (kind, topic) = Scope::of(image, group);
+        for scope in topic.into_iter().chain([kind]) {
+            if let Some(from) = from {
+                *self.0.entry((scope, from)).or_default() -= 1;
+            }
+            *self.0.entry((scope, to)).or_default() += 1;
+        }
+    }
+}
+
 struct Balancer<'p, 'a> {
     projection: &'p mut Projection<'a>,
     /// The brokers that take part, with their replicas that may move.
     movable: BTreeMap<NodeId, Vec<Replica>>,
-    /// The number of groups for which each broker is the preferred leader.
-    leaders: BTreeMap<NodeId, u64>,
+    leaders: Leaders,
     /// The pairs of brokers between which no move was found. This plan does not search them again.
     exhausted: BTreeSet<(NodeId, NodeId)>,
 }
@@ -42,12 +83,12 @@ pub(super) fn plan(projection: &mut Projection<'_>) {
             movable.insert(*node, Vec::new());
         }
     }
-    let mut leaders = BTreeMap::new();
+    let mut leaders = Leaders::default();
     let mut groups = Vec::new();
     for placement in placements(image) {
         let group = placement.group;
         if let Some(leader) = projection.target(group).first() {
-            *leaders.entry(*leader).or_default() += 1;
+            leaders.change(image, group, None, *leader);
         }
         if !may_move(projection, placement) {
             continue;
@@ -66,8 +107,10 @@ pub(super) fn plan(projection: &mut Projection<'_>) {
     {
         balancer.move_replica(replica, from, to);
     }
+    // The topics that cause an imbalance give up leaders first, so that an even topic stays so.
+    groups.retain(|group| !balancer.balance_leader(*group, true));
     for group in groups {
-        balancer.balance_leader(group);
+        balancer.balance_leader(group, false);
     }
 }
 
@@ -116,7 +159,10 @@ impl Balancer<'_, '_> {
         let source = projection.usage(from);
         let target = projection.usage(to);
         let source_load = projection.load(from);
-        let should_move_leader = self.leader_count(from) > self.leader_count(to) + 1;
+        let should_move_leader = |group| {
+            let (scope, _) = Scope::of(projection.image, group);
+            self.leaders.count(scope, from) > self.leaders.count(scope, to) + 1
+        };
         let is_allowed = |group| {
             projection.is_spare(group, to)
                 && racks::preserves(projection.image, group, projection.target(group), from, to)
@@ -130,7 +176,7 @@ impl Balancer<'_, '_> {
             let gained =
                 projection.weight(to, target.replicas + 1, target.log_bytes + replica.bytes);
             let peak_load = left.max(gained);
-            let skews_leaders = should_move_leader != replica.is_preferred_leader;
+            let skews_leaders = should_move_leader(replica.group) != replica.is_preferred_leader;
             let cost = (peak_load, skews_leaders, replica.bytes);
             let is_better = peak_load < source_load && best.is_none_or(|(lowest, _)| cost < lowest);
             if is_better && is_allowed(replica.group) {
@@ -145,33 +191,37 @@ impl Balancer<'_, '_> {
         self.projection.record_reason(replica.group, Reason::Balance);
         self.movable.entry(from).or_default().retain(|other| other.group != replica.group);
         if replica.is_preferred_leader {
-            self.count_leader_change(from, to);
+            self.leaders.change(self.projection.image, replica.group, Some(from), to);
         }
     }
 
     /// Prefers another of a group's replicas as its leader, if that broker leads clearly fewer.
-    fn balance_leader(&mut self, group: GroupId) {
+    /// Returns whether it did.
+    fn balance_leader(&mut self, group: GroupId, must_even_topic: bool) -> bool {
+        let image = self.projection.image;
+        let (scope, topic) = Scope::of(image, group);
+        let count = |node| self.leaders.count(scope, node);
         let mut replicas = self.projection.target(group).to_vec();
         let eligible = replicas.iter().copied().filter(|node| self.movable.contains_key(node));
-        let least_leading = eligible.min_by_key(|node| self.leader_count(*node));
-        let (Some(from), Some(to)) = (replicas.first().copied(), least_leading) else { return };
-        let is_uneven = self.leader_count(from) > self.leader_count(to) + LEADERS_TOLERANCE
-            && exceeds_tolerance(self.leader_count(from), self.leader_count(to));
-        if is_uneven && self.projection.allows_optional_move() {
-            replicas.sort_by_key(|node| *node != to);
-            self.projection.set_target(group, replicas);
-            self.projection.record_reason(group, Reason::Balance);
-            self.count_leader_change(from, to);
+        let least_leading = eligible.min_by_key(|node| count(*node));
+        let (Some(from), Some(to)) = (replicas.first().copied(), least_leading) else {
+            return false;
+        };
+        let is_uneven = count(from) > count(to) + LEADERS_TOLERANCE
+            && exceeds_tolerance(count(from), count(to));
+        let evens_topic =
+            topic.is_some_and(|it| self.leaders.count(it, from) > self.leaders.count(it, to) + 1);
+        if !is_uneven
+            || (must_even_topic && !evens_topic)
+            || !self.projection.allows_optional_move()
+        {
+            return false;
         }
-    }
-
-    fn leader_count(&self, node: NodeId) -> u64 {
-        self.leaders.get(&node).copied().unwrap_or(0)
-    }
-
-    fn count_leader_change(&mut self, from: NodeId, to: NodeId) {
-        *self.leaders.entry(from).or_default() -= 1;
-        *self.leaders.entry(to).or_default() += 1;
+        replicas.sort_by_key(|node| *node != to);
+        self.projection.set_target(group, replicas);
+        self.projection.record_reason(group, Reason::Balance);
+        self.leaders.change(image, group, Some(from), to);
+        true
     }
 }
 

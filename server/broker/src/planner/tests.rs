@@ -138,6 +138,33 @@ fn a_new_broker_gets_replicas_and_leaders_in_a_large_cluster_with_a_dead_broker(
 }
 
 #[test]
+fn leaders_even_out_after_groups_were_created_during_a_drain() {
+    let rotated = |first: u64| nodes(&[first, first % 3 + 1, (first + 1) % 3 + 1]);
+    let without_third = |count| (0..count).map(|index| rotated(index % 2 + 1)).collect::<Vec<_>>();
+    let spread = |model: &Model, groups: Vec<GroupId>| -> Vec<usize> {
+        let leader = |group: &GroupId| model.image.placement(*group).unwrap().replicas[0];
+        let count = |node: &NodeId| groups.iter().filter(|group| leader(group) == *node).count();
+        model.brokers.keys().map(count).collect()
+    };
+    let mut model = Model::new("---", 100);
+    let old = model.add_topic((0..6).map(|index| rotated(index % 3 + 1)).collect(), 0);
+    let new = model.add_topic(without_third(12), 0);
+    let (placed_at, placement) = (model.image.revision(), without_third(16));
+    model.image.apply(Command::CreateCoordinators { placed_at, placement }).unwrap();
+    let coordinators: Vec<_> = model.image.coordinators().map(|(_, it)| it.group).collect();
+    model.log_bytes.extend(coordinators.iter().map(|group| (*group, 0)));
+    model.settle();
+    let of_topic = |name| {
+        let partitions = model.image.topic(name).unwrap().partitions.iter();
+        spread(&model, partitions.map(|it| it.group).collect())
+    };
+    assert_eq!(of_topic(&old), [2, 2, 2]);
+    for counts in [of_topic(&new), spread(&model, coordinators)] {
+        assert!(counts.iter().max().unwrap() - counts.iter().min().unwrap() <= 2, "{counts:?}");
+    }
+}
+
+#[test]
 fn large_logs_count_more_than_many_small_ones() {
     let mut model = cluster("---", 12, 0);
     model.log_bytes.extend([1, 2].map(|id| (GroupId::new(id), 10 * GIB)));
