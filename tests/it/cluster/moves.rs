@@ -275,6 +275,12 @@ async fn reassignments_can_be_planned_listed_cancelled_and_rejected() {
     wait_for_moves(&cluster, (spare_index + 1) % 4).await;
     cluster.resume(spare_index);
     assert_eq!(replicas(&cluster, "t").await, [json!(original)]);
+    let timeline = eventually("the timeline has the cancellation", async || {
+        let timeline = cluster.get(0, "/v1/events").await?.to_string();
+        timeline.contains("move cancelled: t-0").then_some(timeline)
+    })
+    .await;
+    assert!(!timeline.contains("move ended"), "{timeline}");
 
     ottla_json(&cluster, 0, &["partition", "move-leader", "t-0", "--to", &original[2].to_string()])
         .await;

@@ -268,16 +268,28 @@ impl Monitor {
         events.add_each("topic-deleted", &topics_only_in(old, new), |name| {
             format!("deleted: {name}")
         });
-        let moves_only_in = |from: &Image, to: &Image| -> Vec<String> {
-            let missing = from.moves().filter(|(group, _)| to.move_of(*group).is_none());
-            missing.map(|(group, _)| new.name_of(group)).collect()
+        let begun = new.moves().filter(|(group, _)| old.move_of(*group).is_none());
+        let begun: Vec<_> = begun.map(|(group, _)| new.name_of(group)).collect();
+        events.add_each("move-begun", &begun, |name| format!("move started: {name}"));
+        let gone = old.moves().map(|(group, _)| group).filter(|it| new.move_of(*it).is_none());
+        let (ended, cancelled): (Vec<_>, Vec<_>) = gone.partition(|it| has_moved(old, new, *it));
+        let names = |groups: Vec<GroupId>| -> Vec<String> {
+            groups.into_iter().map(|group| old.name_of(group)).collect()
         };
-        events.add_each("move-begun", &moves_only_in(new, old), |name| {
-            format!("move started: {name}")
+        events.add_each("move-ended", &names(ended), |name| format!("move ended: {name}"));
+        events.add_each("move-cancelled", &names(cancelled), |name| {
+            format!("move cancelled: {name}")
         });
-        events
-            .add_each("move-ended", &moves_only_in(old, new), |name| format!("move ended: {name}"));
     }
+}
+
+/// Returns whether a group still exists, and is on other brokers than before. The metadata has no
+/// command that cancels a move: it is replaced by a move to the current replicas, which finishes.
+fn has_moved(old: &Image, new: &Image, group: GroupId) -> bool {
+    let brokers = |image: &Image| -> Option<BTreeSet<NodeId>> {
+        Some(image.placement(group)?.replicas.iter().copied().collect())
+    };
+    brokers(new).is_some_and(|now| brokers(old) != Some(now))
 }
 
 #[cfg(test)]

@@ -32,9 +32,8 @@ impl Class {
     pub(super) fn of(record: &Record) -> Self {
         match record.event.kind.as_str() {
             _ if record.fact != Fact::Plain => Self::Outages,
-            "leader" | "move-begun" | "move-ended" | "slow-requests" | "traces-dropped" => {
-                Self::Frequent
-            }
+            "leader" | "move-begun" | "move-ended" | "move-cancelled" | "slow-requests"
+            | "traces-dropped" => Self::Frequent,
             _ => Self::Other,
         }
     }
