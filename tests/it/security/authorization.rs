@@ -300,6 +300,20 @@ async fn each_kafka_request_requires_its_documented_permission() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_user_cannot_differ_from_another_only_in_surrounding_whitespace() {
+    let node = Node::start(&[]).await;
+    for name in ["ann%20", "%20ann", "ann%C2%A0"] {
+        for create_only in [false, true] {
+            let body = json!({"password": PASSWORD, "create_only": create_only});
+            let request = node.cluster.http(0).line(&format!("PUT /v1/users/{name}"), &body);
+            let (status, error) = crate::harness::http::send(request).await;
+            assert!(status == 400 && error.to_string().contains("whitespace"), "{name}: {error}");
+        }
+    }
+    node.send_as_admin("PUT /v1/users/ann%20lee", &json!({"password": PASSWORD})).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_transactional_id_is_hidden_from_and_unusable_by_other_users() {
     let mut node = Node::start(&[]).await;
     for user in ["ann", "eve"] {

@@ -389,6 +389,9 @@ impl Access {
         change: UserChange,
         deadline: Instant,
     ) -> Result<(), Error> {
+        if self.table().user(&name).is_none() {
+            name.check_new()?;
+        }
         self.change(AccessChange::SetUser { name, change: Some(change) }, deadline).await
     }
 
@@ -401,6 +404,7 @@ impl Access {
         change: UserChange,
         deadline: Instant,
     ) -> Result<(), Error> {
+        name.check_new()?;
         self.cluster.check_caught_up()?;
         let image = self.router.image();
         let creation = AccessChange::CreateUser { name: name.clone(), change: change.clone() };

@@ -68,6 +68,16 @@ impl UserName {
         Err(Error::new(ErrorKind::InvalidRequest, format!("user {name:?}: {reason}")))
     }
 
+    /// Rejects a name that looks like another one, and that no ACL could refer to. This applies
+    /// only to a new user, so that an existing one can still log in and be changed.
+    pub fn check_new(&self) -> Result<(), Error> {
+        if self.0.trim() == self.0 {
+            return Ok(());
+        }
+        let message = format!("user {:?}: the name starts or ends with whitespace", self.0);
+        Err(Error::new(ErrorKind::InvalidRequest, message))
+    }
+
     /// Returns the name of an unauthenticated client.
     pub fn anonymous() -> Self {
         Self(ANONYMOUS.to_owned())
