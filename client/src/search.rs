@@ -10,7 +10,7 @@ use super::line_stream::{LINE_BYTES_MAX, Lines, stream_error};
 use super::{Backoff, Call, Client, Error, NoResponse};
 use futures::StreamExt as _;
 use protocol::path::segment;
-use protocol::{PartitionId, TopicName};
+use protocol::{PartitionId, TopicName, timestamp};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
@@ -62,6 +62,8 @@ pub struct Search {
     topic: TopicName,
     filter: SearchFilter,
     ignores_case: bool,
+    since_ms: Option<i64>,
+    until_ms: Option<i64>,
     /// The offsets that remain to be scanned. The start of a range passes its end if the broker
     /// scans further.
     ranges: BTreeMap<PartitionId, Range<u64>>,
@@ -130,6 +132,8 @@ impl Client {
             topic: topic.clone(),
             filter,
             ignores_case: false,
+            since_ms: None,
+            until_ms: None,
             ranges,
             response: None,
             undecoded_records: 0,
@@ -145,6 +149,28 @@ impl Search {
         self.ignores_case = true;
         self.response = None;
         self
+    }
+
+    /// Matches only records whose timestamp is at least `since_ms` and less than `until_ms`. Both
+    /// are in milliseconds since the Unix epoch.
+    #[must_use]
+    pub fn between(mut self, since_ms: Option<i64>, until_ms: Option<i64>) -> Self {
+        self.since_ms = since_ms;
+        self.until_ms = until_ms;
+        self.response = None;
+        self
+    }
+
+    /// Returns the partitions that have offsets left to scan.
+    pub fn unfinished(&self) -> Vec<PartitionId> {
+        let unfinished = self.ranges.iter().filter(|(_, range)| !range.is_empty());
+        unfinished.map(|(partition, _)| *partition).collect()
+    }
+
+    /// Gives up the rest of a partition, so that one without a leader does not stop the others.
+    pub fn skip(&mut self, partition: PartitionId) {
+        self.ranges.remove(&partition);
+        self.response = None;
     }
 
     /// Returns the next match or progress report, or `None` when all offsets have been scanned. The
@@ -258,7 +284,15 @@ impl Search {
             .map(|(partition, range)| (*partition, format!("{partition}:{}", range.start)))
             .unzip();
         let SearchFilter { contains, key, header, json, decode } = &self.filter;
-        let conditions = [("contains", contains), ("key", key), ("header", header), ("json", json)];
+        let [since, until] = [self.since_ms, self.until_ms].map(|ms| ms.map(timestamp::to_text));
+        let conditions = [
+            ("contains", contains),
+            ("key", key),
+            ("header", header),
+            ("json", json),
+            ("since", &since),
+            ("until", &until),
+        ];
         let query: Vec<String> = conditions
             .into_iter()
             .filter_map(|(name, value)| Some(format!("{name}={}", segment(value.as_ref()?))))

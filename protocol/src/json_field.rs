@@ -69,6 +69,16 @@ impl Pointer {
         Some(Self(steps.map(|step| step.replace("~1", "/").replace("~0", "~")).collect()))
     }
 
+    /// Returns the text of the pointer to a field that is written as a pointer or as a dotted path,
+    /// such as `customer.id`.
+    pub fn text_of(field: &str) -> Option<String> {
+        if field.starts_with('/') {
+            return Some(field.to_owned());
+        }
+        let steps = field.replace('~', "~0").replace('/', "~1").replace('.', "/");
+        (!field.is_empty()).then(|| format!("/{steps}"))
+    }
+
     /// Returns the JSON of the selected part. Of the members with one name, the last counts.
     pub fn find<'a>(&self, document: &'a [u8]) -> Option<&'a [u8]> {
         if self.0.len() > Self::STEPS_MAX {

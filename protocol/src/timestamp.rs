@@ -28,7 +28,13 @@ pub enum InvalidTime {
 
 /// Parses a time that selects records, as [`parse_exact`] does. A number must be
 /// [plausible](check_millis), because one in another unit selects all records or none.
+///
+/// Such a time is often pasted, so it may have whitespace around it, and ` UTC` as its zone.
 pub fn parse(text: &str) -> Result<i64, InvalidTime> {
+    let text = text.trim();
+    if let Some(civil) = text.strip_suffix(" UTC") {
+        return parse_exact(&format!("{civil}Z"));
+    }
     parse_millis(text).map_or_else(|| parse_exact(text), check_millis)
 }
 
@@ -121,6 +127,14 @@ mod tests {
             assert_eq!(parse(&to_text(ms)), Ok(ms));
             assert_eq!(parse(&format(ms).unwrap()), Ok(ms));
         }
+    }
+
+    #[test]
+    fn a_pasted_time_is_understood() {
+        for text in [" 2026-11-21T00:00:00Z\n", "2026-11-21 00:00:00.000 UTC", " 1795219200000 "] {
+            assert_eq!(parse(text), Ok(1_795_219_200_000), "{text}");
+        }
+        assert_eq!(parse("20261121 UTC"), Err(InvalidTime::Malformed));
     }
 
     #[test]

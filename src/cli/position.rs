@@ -1,5 +1,7 @@
 //! Positions in a partition's log, in the syntax that `--offset`, `--to` and `--before` share.
 
+use super::exit::Exit;
+use super::failure::Failure;
 use super::{clock, duration};
 use client::{Client, Error};
 use protocol::{PartitionId, TopicName, timestamp};
@@ -54,12 +56,53 @@ impl FromStr for Position {
         }
         match text.strip_prefix('-') {
             Some(distance) => number(distance).map(Self::BeforeEnd),
+            // A date cannot be an offset, so a printed time needs no prefix.
+            None if text.contains('-') => timestamp::parse(text)
+                .map(Self::Since)
+                .map_err(|reason| format!("{text:?}: {reason}")),
             None => number(text).map(Self::Offset),
         }
     }
 }
 
 impl Position {
+    /// Replaces a time before now by the time that it means now, so that all partitions agree.
+    pub(crate) fn fixed(self) -> Self {
+        self.time_ms().map_or(self, Self::Since)
+    }
+
+    /// Returns the time in milliseconds since the Unix epoch, if the position is one.
+    pub(crate) fn time_ms(self) -> Option<i64> {
+        match self {
+            Self::Since(time) => Some(time),
+            Self::Ago(ms) => Some(clock::now_ms().saturating_sub(ms)),
+            Self::Earliest | Self::Latest | Self::Offset(_) | Self::BeforeEnd(_) => None,
+        }
+    }
+
+    /// Resolves the end of a range, within `offsets`. A record before a time can follow any number
+    /// of later ones, so a time ends at the end of the log, and the reader must filter.
+    pub(crate) async fn resolve_end(
+        self,
+        client: &Client,
+        topic: &TopicName,
+        partition: PartitionId,
+        offsets: Range<u64>,
+    ) -> Result<u64, Error> {
+        let end = if self.time_ms().is_some() { Self::Latest } else { self };
+        Ok(end.resolve(client, topic, partition, offsets.clone()).await?.min(offsets.end))
+    }
+
+    /// Returns whether a range that ends at this position would go on after `end`, if the readable
+    /// records did.
+    pub(crate) const fn reaches_beyond(self, end: u64) -> bool {
+        match self {
+            Self::Offset(offset) => offset > end,
+            Self::Latest | Self::Since(_) | Self::Ago(_) => true,
+            Self::Earliest | Self::BeforeEnd(_) => false,
+        }
+    }
+
     /// Resolves the position to an offset in a partition that has `offsets`. [`Position::Offset`]
     /// is not checked against that range.
     pub(crate) async fn resolve(
@@ -82,6 +125,18 @@ impl Position {
         };
         client.offset_at(topic, partition, since).await
     }
+}
+
+/// Rejects a range that ends before it starts, which is more likely a mistake than a question.
+pub(crate) fn check_range(start: Position, end: Position) -> Result<(), Failure> {
+    let is_reversed = match (start, end) {
+        (Position::Offset(start), Position::Offset(end)) => end < start,
+        _ => start.time_ms().zip(end.time_ms()).is_some_and(|(start, end)| end < start),
+    };
+    if is_reversed {
+        return Err(Failure::new(Exit::Usage, "--until is before --offset"));
+    }
+    Ok(())
 }
 
 /// Parses a partition number.
@@ -134,6 +189,7 @@ mod tests {
             ("@1700000000123", Position::Since(1_700_000_000_123)),
             ("@2023-11-14T22:13:20Z", Position::Since(1_700_000_000_000)),
             ("@2020-01-01", Position::Since(1_577_836_800_000)),
+            ("2023-11-14T22:13:20Z", Position::Since(1_700_000_000_000)),
             ("@-1h", Position::Ago(3_600_000)),
         ] {
             assert_eq!(text.parse(), Ok(position), "{text}");

@@ -2,7 +2,7 @@
 //! scanning.
 //!
 //! The exit code follows `grep`: 0 if a record matched, 1 if none did, and at least 2 after an
-//! error.
+//! error. A partition that cannot be searched is an error, which follows the matches of the others.
 
 use super::consume::printer::{PrintArgs, RecordPrinter};
 use super::consume::selection::{Selection, Topics};
@@ -12,16 +12,24 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::position::{self, PartitionChoice, Position};
 use crate::cli::size::{Count, pluralize};
-use clap::Args;
-use client::{Client, Error, Isolation, SearchEvent, SearchFilter};
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use clap::{ArgGroup, Args};
+use client::{Client, Error, Isolation, Search, SearchEvent, SearchFilter};
+use futures::{StreamExt as _, stream};
 use protocol::api::HeldPartition;
+use protocol::json_field::Pointer;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use server_core::fan_out::FanOut;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The maximum number of partitions whose offsets are looked up concurrently.
-const LOOKUPS_MAX: usize = 32;
+/// The maximum number of partitions whose offsets are looked up concurrently. Each one without
+/// a leader occupies its place for the whole timeout.
+const LOOKUPS_MAX: usize = 256;
+/// The maximum number of missing partitions that an error names.
+const NAMED_MAX: usize = 20;
+
+/// The partitions that could not be searched to their end, with the reason.
+type Missing = BTreeMap<PartitionId, Error>;
 
 /// Flags of `ottla search`.
 #[derive(Debug, Args)]
@@ -34,13 +42,14 @@ Examples:
   ottla search orders --key ada -f '%p/%o %v\\n'    with the partition and offset of each match
   ottla search orders --field customer.id=17 -n 1  the first match in a field of a JSON value
   ottla search orders --decode --field paid=false  a field of an Avro or Protobuf value
-  ottla search orders -H source=web -o @-2h --until @-1h")]
+  ottla search orders -o @-2h --until @-1h         all records with a timestamp in that hour")]
+#[command(group = ArgGroup::new("conditions").required(true).multiple(true)
+    .args(["text", "key", "header", "field", "offset", "until"]))]
 pub(crate) struct SearchArgs {
     /// The topic to search
     #[arg(value_parser = topic::parse_name)]
     topic: TopicName,
     /// Match records whose key or value contains this text, which is not a regular expression
-    #[arg(required_unless_present_any = ["key", "header", "field"])]
     text: Option<String>,
     /// Match records with exactly this key
     #[arg(long, short)]
@@ -60,7 +69,8 @@ pub(crate) struct SearchArgs {
     #[arg(long, short, value_name = "WHERE", default_value = "earliest")]
     #[arg(allow_hyphen_values = true)]
     offset: Position,
-    /// Stop before this position, which has the syntax of --offset
+    /// Stop before this position, which has the syntax of --offset. Times select records by their
+    /// timestamps, in whatever order those are
     #[arg(long, value_name = "WHERE", default_value = "latest", allow_hyphen_values = true)]
     until: Position,
     /// Search only these partitions; -1 means all
@@ -81,46 +91,49 @@ pub(crate) struct SearchArgs {
 
 /// Converts `customer.id=17` to the JSON pointer form of the HTTP API, `/customer/id=17`.
 fn parse_field(text: &str) -> Result<String, String> {
-    match text.split_once('=') {
-        Some((pointer, _)) if pointer.starts_with('/') => Ok(text.to_owned()),
-        Some((path, value)) if !path.is_empty() => {
-            let pointer = path.replace('~', "~0").replace('/', "~1").replace('.', "/");
-            Ok(format!("/{pointer}={value}"))
-        }
-        Some(_) | None => Err(format!("{text:?} is not FIELD=VALUE, such as customer.id=17")),
-    }
+    text.split_once('=')
+        .and_then(|(field, value)| Some(format!("{}={value}", Pointer::text_of(field)?)))
+        .ok_or_else(|| format!("{text:?} is not FIELD=VALUE, such as customer.id=17"))
 }
 
 /// Prints the matching records.
 pub(crate) async fn run(
-    args: SearchArgs,
+    mut args: SearchArgs,
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let client = &client.with_isolation(args.isolation);
     let printer = RecordPrinter::new(&args.print, client, output)?;
+    (args.offset, args.until) = (args.offset.fixed(), args.until.fixed());
+    position::check_range(args.offset, args.until)?;
     client.discover().await?;
-    let (ranges, held): (Vec<_>, Vec<_>) = offset_ranges(&args, client).await?.into_iter().unzip();
+    let (ranges, mut missing) = offset_ranges(&args, client).await?;
+    let (ranges, held): (Vec<_>, Vec<_>) = ranges.into_iter().unzip();
     let mut held: Vec<HeldPartition> = held.into_iter().flatten().collect();
     held_back::add_causes(client, &mut held).await;
     let total: u64 = ranges.iter().map(|(_, range)| range.end.saturating_sub(range.start)).sum();
-    let SearchArgs { topic, text, key, header, field, ignore_case, num, print, .. } = args;
+    let SearchArgs {
+        topic, text, key, header, field, ignore_case, num, print, offset, until, ..
+    } = args;
     let filter = SearchFilter { contains: text, key, header, json: field, decode: print.decode };
-    let mut search = client.search(&topic, filter, ranges);
+    let mut search =
+        client.search(&topic, filter, ranges).between(offset.time_ms(), until.time_ms());
     if ignore_case {
         search = search.ignore_case();
     }
     let bar = output.spinner_if_redirected("searching");
     let mut matches = 0;
-    while num.is_none_or(|num| matches < num)
-        && let Some(event) = search.next().await?
-    {
-        match event {
-            SearchEvent::Match(record) => {
+    while num.is_none_or(|num| matches < num) {
+        match search.next().await {
+            Ok(None) => break,
+            Err(error) => {
+                missing.extend(skip_unreachable(&mut search, client, &topic, error).await?)
+            }
+            Ok(Some(SearchEvent::Match(record))) => {
                 printer.print_match(&record, &search, output)?;
                 matches += 1;
             }
-            SearchEvent::Progress { remaining } => {
+            Ok(Some(SearchEvent::Progress { remaining })) => {
                 output.flush()?;
                 bar.set_message(format!("{} found, {} to scan", Count(matches), Count(remaining)));
             }
@@ -135,10 +148,13 @@ pub(crate) async fn run(
         let count = pluralize(search.undecoded_records(), "record");
         let problem = format!("{count} could not be decoded, so matches may be missing");
         let hint = format!("`ottla consume {topic} --decode` shows the reason");
-        if matches == 0 {
+        if matches == 0 && missing.is_empty() {
             return Err(Failure::new(Exit::Failed, problem).hint(hint));
         }
         output.warn(format!("{problem}; {hint}"));
+    }
+    if let Some(failure) = incomplete(&topic, missing).filter(|_| num != Some(matches)) {
+        return Err(failure);
     }
     if matches > 0 {
         return Ok(Exit::Done);
@@ -159,12 +175,68 @@ pub(crate) fn distinguish_from_no_match(failure: Failure) -> Failure {
     Failure { exit, ..failure }
 }
 
+/// Returns the failure that names the missing partitions, if there are any.
+fn incomplete(topic: &TopicName, missing: Missing) -> Option<Failure> {
+    let mut numbers: Vec<_> = missing.keys().take(NAMED_MAX).map(ToString::to_string).collect();
+    numbers.extend((missing.len() > NAMED_MAX).then(|| "…".to_owned()));
+    let subject = if missing.len() == 1 { "partition" } else { "partitions" };
+    let cause = Failure::from(missing.into_values().next()?);
+    let message = format!(
+        "the result is incomplete: {subject} {} of topic {topic} could not be searched: {}",
+        numbers.join(", "),
+        cause.message
+    );
+    Some(Failure { exit: Exit::Unavailable, message, ..cause })
+}
+
+/// Runs `look_up` for each partition, and sets those aside that are unavailable.
+async fn look_up_each<T: Send + 'static, F: Future<Output = Result<T, Error>> + Send>(
+    partitions: Vec<PartitionId>,
+    look_up: impl Fn(PartitionId) -> F + Sync,
+) -> Result<(Vec<T>, Missing), Error> {
+    let lookups = stream::iter(partitions).map(|partition| {
+        let lookup = look_up(partition);
+        async move { (partition, lookup.await) }
+    });
+    let results: Vec<_> = lookups.in_any_order(LOOKUPS_MAX).collect().await;
+    let (mut found, mut missing) = (Vec::new(), Missing::new());
+    for (partition, result) in results {
+        match result {
+            Ok(value) => found.push(value),
+            Err(error) if error.is_transient() => drop(missing.insert(partition, error)),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok((found, missing))
+}
+
+/// Takes the partitions that have become unavailable out of a search that has failed with `error`.
+/// Fails with that error if there are none.
+async fn skip_unreachable(
+    search: &mut Search,
+    client: &Client,
+    topic: &TopicName,
+    error: Error,
+) -> Result<Missing, Error> {
+    if !error.is_transient() {
+        return Err(error);
+    }
+    let (_, missing) =
+        look_up_each(search.unfinished(), |it| client.log_offsets(topic, it)).await?;
+    for partition in missing.keys() {
+        search.skip(*partition);
+    }
+    if missing.is_empty() { Err(error) } else { Ok(missing) }
+}
+
+/// The offsets to scan in a partition, and those that an open transaction keeps out of them.
+type Scan = ((PartitionId, Range<u64>), Option<HeldPartition>);
+
 /// Resolves `--offset` and `--until` in each selected partition, within the offsets that exist now.
-/// Each range comes with the offsets that an open transaction keeps out of it.
 async fn offset_ranges(
     args: &SearchArgs,
     client: &Client,
-) -> Result<Vec<((PartitionId, Range<u64>), Option<HeldPartition>)>, Failure> {
+) -> Result<(Vec<Scan>, Missing), Failure> {
     let selection = Selection::new(Topics::Named([args.topic.clone()].into()), &args.partitions);
     let topics = selection.resolve(client).await?;
     let partitions: Vec<PartitionId> = topics.into_iter().flat_map(|it| it.partitions).collect();
@@ -172,14 +244,14 @@ async fn offset_ranges(
         let offsets = client.log_offsets(&args.topic, partition).await?;
         let log = offsets.readable(args.isolation);
         let start = args.offset.resolve(client, &args.topic, partition, log.clone()).await?;
-        let end = args.until.resolve(client, &args.topic, partition, log.clone()).await?;
-        let is_limited = args.isolation == Isolation::Committed
-            && (end > log.end || (end == log.end && args.until != Position::Offset(end)));
+        let end = args.until.resolve_end(client, &args.topic, partition, log.clone()).await?;
+        let is_limited =
+            args.isolation == Isolation::Committed && args.until.reaches_beyond(log.end);
         let at = TopicPartition::new(args.topic.clone(), partition);
         let held = held_back::from_offsets(&at, offsets).filter(|_| is_limited);
-        Ok::<_, Error>(((partition, start.max(log.start)..end.min(log.end)), held))
+        Ok(((partition, start.max(log.start)..end), held))
     };
-    Ok(stream::iter(partitions).map(look_up).in_any_order(LOOKUPS_MAX).try_collect().await?)
+    Ok(look_up_each(partitions, look_up).await?)
 }
 
 #[cfg(test)]

@@ -91,8 +91,8 @@ pub use queues::{
     Queues, RECEIVE_BYTES_MAX, Receive,
 };
 pub use read::{
-    DecodedText, Holes, PageMatcher, PartitionReadResult, RecordFilter, SearchConditions,
-    SearchStep, TopicFetch, TopicSearch, Wait, long_poll,
+    DecodedText, Holes, MissingPartition, OnMissing, PageMatcher, PartitionReadResult,
+    RecordFilter, SearchConditions, SearchStep, TopicFetch, TopicSearch, Wait, long_poll,
 };
 pub use repair::Repairs;
 pub use repair::discard::AcceptedLoss;

@@ -96,6 +96,9 @@ use std::sync::Arc;
 use storage::planted;
 use tokio::time::Instant;
 
+/// The bytes that a lookup by time reads at once to pass markers and aborted records.
+const LOOKUP_PAGE_BYTES: usize = 256 * 1024;
+
 /// The start position of a fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FetchFrom {
@@ -326,6 +329,21 @@ impl Partition {
         Ok(batches.into_iter().next())
     }
 
+    /// Returns the batches from `offset` on as `view` shows them, with holes for the hidden ones.
+    async fn batches_at(
+        &self,
+        offset: Offset,
+        bytes_max: usize,
+        view: ReadView,
+    ) -> Result<Vec<RecordBatch>, PartitionReadError> {
+        let planned = self.plan(offset, bytes_max, view.isolation).await?;
+        let (loaded, reservation) = self.reserve_and_load(planned, true).await?;
+        let mut stored = self.read_stored(loaded, view.isolation).await?;
+        isolation::hide_batches(&mut stored.batches, &stored.aborted, view);
+        attach(&mut stored.batches, vec![reservation]);
+        Ok(stored.batches)
+    }
+
     /// Returns the first batch that ends after `from` and whose latest timestamp is at least
     /// `timestamp`.
     async fn first_batch_since(
@@ -355,8 +373,9 @@ impl Partition {
     async fn resolve(
         &self,
         params: &PartitionFetchParams,
-        isolation: Isolation,
+        view: ReadView,
     ) -> Result<Offset, PartitionReadError> {
+        let isolation = view.isolation;
         // `latest` must follow every previously acknowledged record, whichever leader acknowledged
         // it.
         let freshness = match params.from {
@@ -379,7 +398,7 @@ impl Partition {
             }
             FetchFrom::Timestamp(timestamp) => {
                 let log_start = Offset::new(ends.log_start);
-                let first = Box::pin(self.first_since(timestamp, log_start)).await?;
+                let first = Box::pin(self.first_since(timestamp, log_start, view)).await?;
                 first.map_or(end, |offset| offset.get().min(end))
             }
         };
@@ -401,16 +420,33 @@ impl Partition {
     }
 
     /// Returns the offset of the first record at or after `from` whose timestamp is at least
-    /// `timestamp`.
+    /// `timestamp`. Markers and aborted records count only if `view` returns them.
     pub async fn first_since(
         &self,
         timestamp: i64,
         mut from: Offset,
+        view: ReadView,
     ) -> Result<Option<Offset>, PartitionReadError> {
         loop {
-            let Some(batch) = self.first_batch_since(timestamp, from).await? else {
+            let Some(mut batch) = self.first_batch_since(timestamp, from).await? else {
                 return Ok(None);
             };
+            if batch.is_transactional() && !view.is_raw {
+                // A marker has the time of its append, so all markers among older records can
+                // match. Reading a page passes many of them with one lookup.
+                let start = Offset::new(u64::try_from(batch.base_offset()).unwrap_or(0)).max(from);
+                drop(batch);
+                let page = Box::pin(self.batches_at(start, LOOKUP_PAGE_BYTES, view)).await?;
+                // An open transaction ends the reader's view before this batch.
+                let Some(page_end) = page.last().map(end_offset) else { return Ok(Some(start)) };
+                let is_match =
+                    |it: &RecordBatch| it.record_count() > 0 && it.max_timestamp() >= timestamp;
+                let Some(visible) = page.into_iter().find(is_match) else {
+                    from = page_end;
+                    continue;
+                };
+                batch = visible;
+            }
             let base = Offset::new(u64::try_from(batch.base_offset()).unwrap_or(0));
             let end = end_offset(&batch);
             // Decompression takes milliseconds, so it must not block a runtime thread.

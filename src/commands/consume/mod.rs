@@ -48,6 +48,7 @@ Examples:
   ottla consume commits -o latest              new records only
   ottla consume commits -o -10 --no-follow     the last 10 of each partition
   ottla consume commits -o @-1h                from an hour ago; @2026-12-24 from that day (UTC)
+  ottla consume commits -o @-2h --until @-1h   the records with a timestamp in that hour
   ottla consume commits -f '%p/%o %k: %v\\n' -n 5
   ottla consume commits builds -f json         two topics, as JSON lines
   ottla consume --topic-pattern 'logs-.*'      every matching topic, including future ones
@@ -81,6 +82,10 @@ pub(crate) struct ConsumeArgs {
         allow_hyphen_values = true
     )]
     offset: Position,
+    /// Stop before this position, which has the syntax of --offset, or at the current end. Times
+    /// then select records by their timestamps, in whatever order those are
+    #[arg(long, value_name = "WHERE", allow_hyphen_values = true, conflicts_with = "group")]
+    until: Option<Position>,
     /// Same as --offset earliest, which is the default
     #[arg(long, hide = true, conflicts_with = "offset")]
     from_beginning: bool,

@@ -13,7 +13,7 @@ use super::selection::{SelectedTopic, Selection};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::position::Position;
+use crate::cli::position::{self, Position};
 use crate::cli::record::BorrowedRecord;
 use crate::cli::size::{Count, pluralize};
 use crate::commands::held_back::{self, Watch};
@@ -26,6 +26,7 @@ use protocol::batch::RecordBatch;
 use protocol::{TopicName, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
+use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,11 +59,15 @@ pub(super) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let selection = args.selection()?;
+    let start = args.start().fixed();
+    let until = args.until.map(Position::fixed);
+    position::check_range(start, until.unwrap_or(Position::Latest))?;
+    let follows = !args.no_follow && until.is_none();
     client.discover().await?;
     let topics = selection.resolve(client).await?;
     if let (Some(pattern), []) = (&args.topic_pattern, topics.as_slice()) {
         let message = format!("no topic matches {pattern:?}");
-        if args.no_follow {
+        if !follows {
             return Err(Failure::new(Exit::NotFound, message).hint(
                 "the pattern must match the whole name; `ottla topic list` shows the topics",
             ));
@@ -82,8 +87,11 @@ pub(super) async fn run(
         topics: BTreeMap::new(),
         lookups: JoinSet::new(),
         lookup_slots: Arc::new(Semaphore::new(LOOKUPS_MAX)),
-        start: args.start(),
-        follows: !args.no_follow,
+        start,
+        until: until.unwrap_or(Position::Latest),
+        // Without an end, a time is only where reading starts.
+        since_ms: until.and(start.time_ms()),
+        follows,
         printer,
         finished: BTreeMap::new(),
         limit: args.num.unwrap_or(u64::MAX),
@@ -94,7 +102,7 @@ pub(super) async fn run(
         watch: Watch::new(),
         bar: output.spinner_if_redirected("reading"),
     };
-    reader.add_partitions(topics, args.start())?;
+    reader.add_partitions(topics, start)?;
     reader.read(output).await?;
     reader.bar.finish_and_clear();
     if reader.printed < reader.limit {
@@ -118,16 +126,24 @@ struct Lookup {
     at: TopicPartition,
     topic_id: Uuid,
     start: Position,
-    /// The offset that `start` resolves to, and the range of the log.
-    offsets: Result<(u64, LogOffsets), Error>,
+    /// The offsets that `start` and the end resolve to, and the range of the log.
+    offsets: Result<(Range<u64>, LogOffsets), Error>,
 }
 
-/// Resolves a start position in a partition.
-async fn look_up(client: Client, at: TopicPartition, topic_id: Uuid, start: Position) -> Lookup {
+/// Resolves the positions in a partition.
+async fn look_up(
+    client: Client,
+    at: TopicPartition,
+    topic_id: Uuid,
+    start: Position,
+    until: Position,
+) -> Lookup {
     let offsets = async {
         let ends = client.log_offsets(&at.topic, at.partition).await?;
         let readable = ends.readable(client.isolation());
-        Ok((start.resolve(&client, &at.topic, at.partition, readable).await?, ends))
+        let first = start.resolve(&client, &at.topic, at.partition, readable.clone()).await?;
+        let end = until.resolve_end(&client, &at.topic, at.partition, readable).await?;
+        Ok((first..end.max(first), ends))
     };
     let offsets = offsets.await;
     Lookup { at, topic_id, start, offsets }
@@ -155,6 +171,10 @@ struct TopicReader {
     lookups: JoinSet<Lookup>,
     lookup_slots: Arc<Semaphore>,
     start: Position,
+    /// Where reading ends, without `follows`.
+    until: Position,
+    /// The earliest timestamp that is printed.
+    since_ms: Option<i64>,
     /// Whether the command waits for new records at the end of a partition.
     follows: bool,
     printer: RecordPrinter,
@@ -240,7 +260,7 @@ impl TopicReader {
         let share = FETCH_BYTES_ALL / u64::try_from(count.max(1)).unwrap_or(u64::MAX);
         self.consumer.set_fetch_bytes(share.clamp(FETCH_BYTES_MIN, FETCH_BYTES_MAX));
         for (at, topic_id) in added {
-            let lookup = look_up(self.consumer.client().clone(), at, topic_id, start);
+            let lookup = look_up(self.consumer.client().clone(), at, topic_id, start, self.until);
             let slots = Arc::clone(&self.lookup_slots);
             self.lookups.spawn(async move {
                 let _slot = slots.acquire().await;
@@ -296,7 +316,7 @@ impl TopicReader {
         if self.topic_id(&at.topic) != Some(topic_id) {
             return Ok(());
         }
-        let (first, ends) = match offsets {
+        let (Range { start: first, end }, ends) = match offsets {
             Ok(offsets) => offsets,
             Err(error) => return self.recover(&at, start, error, output).await,
         };
@@ -306,8 +326,8 @@ impl TopicReader {
         if first > ends.high_watermark {
             return Err(out_of_range(&at, first, ends));
         }
-        let end = ends.readable(self.consumer.client().isolation()).end.max(first);
-        if end < ends.high_watermark {
+        let readable = ends.readable(self.consumer.client().isolation()).end;
+        if readable.max(first) < ends.high_watermark && self.until.reaches_beyond(readable) {
             self.held.extend(held_back::from_offsets(&at, ends));
         }
         Ok(self.consumer.assign_range(at, first..end)?)
@@ -335,7 +355,7 @@ impl TopicReader {
             return self.skip_removed(at, error, output).await;
         }
         // The partition is so new that the broker did not know it yet.
-        let lookup = look_up(client, at.clone(), topic_id, next);
+        let lookup = look_up(client, at.clone(), topic_id, next, self.until);
         self.lookups.spawn(async move {
             sleep(DISCOVERY_INTERVAL).await;
             lookup.await
@@ -364,7 +384,7 @@ impl TopicReader {
     ) -> Result<(), Failure> {
         match event {
             PartitionEvent::Batch { batch, offsets } => {
-                self.print(at, &batch, offsets.start, output).await?;
+                self.print(at, &batch, offsets, output).await?;
                 // A poll that finds a batch does not yield, so Ctrl-C would go unnoticed during a
                 // backlog.
                 yield_now().await;
@@ -441,13 +461,12 @@ impl TopicReader {
         }
     }
 
-    /// Prints the records of a batch from offset `from`. An end offset is a batch boundary, so no
-    /// batch crosses it.
+    /// Prints the records of a batch that are within `offsets` and the range of times.
     async fn print(
         &mut self,
         at: &TopicPartition,
         batch: &RecordBatch,
-        from: u64,
+        offsets: Range<u64>,
         output: &mut Output,
     ) -> Result<(), Failure> {
         let topic = &at.topic;
@@ -460,11 +479,21 @@ impl TopicReader {
             )
         };
         let records = batch.decode(DECOMPRESSED_BYTES_MAX).map_err(corrupt)?;
-        for record in records.iter_from(i64::try_from(from).unwrap_or(i64::MAX)) {
+        let until_ms = self.until.time_ms();
+        for record in records.iter_from(i64::try_from(offsets.start).unwrap_or(i64::MAX)) {
             if self.printed == self.limit {
                 break;
             }
-            let record = BorrowedRecord { topic, partition, record: &record.map_err(corrupt)? };
+            let record = record.map_err(corrupt)?;
+            if record.offset.cast_unsigned() >= offsets.end {
+                break;
+            }
+            if self.since_ms.is_some_and(|since| record.timestamp < since)
+                || until_ms.is_some_and(|until| record.timestamp >= until)
+            {
+                continue;
+            }
+            let record = BorrowedRecord { topic, partition, record: &record };
             self.printer.print(&record, output).await?;
             self.printed += 1;
         }

@@ -6,6 +6,7 @@ use crate::harness::embedded::{Client, Cluster, HttpServer, eventually, header};
 use crate::harness::http::{Poller, send, values};
 use crate::harness::transactions::TransactionalProducer;
 use crate::http::transactions::stable_page;
+use protocol::batch::Record;
 use reqwest::Method;
 use serde_json::{Value, json};
 use server_http::Limits;
@@ -174,4 +175,33 @@ async fn an_uncommitted_consumer_decodes_aborted_and_open_records() {
     let output = output.await.unwrap();
     assert_eq!(output.stdout, b"1\n2\n", "{}", String::from_utf8_lossy(&output.stderr));
     cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lookup_by_time_passes_markers_and_aborted_records() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client(0);
+    client.create_topic("t", json!({ "partitions": 1 })).await;
+    let commit = async |day: &str| {
+        let record = json!({ "topic": "t", "value": day, "timestamp": format!("2020-12-0{day}") });
+        client.call("POST /v1/transactions", &json!({ "records": [record] })).await;
+        stable_page(&client, "t", 0).await;
+    };
+    commit("1").await;
+    // Like the markers, the aborted record is years later than the committed ones.
+    let mut producer = TransactionalProducer::start(&cluster, "p").await;
+    let value = Some("aborted".into());
+    let aborted = Record { timestamp: 1_700_000_000_000, value, ..Record::default() };
+    producer.produce_records("t", 0, &[aborted]).await;
+    producer.abort().await;
+    commit("2").await;
+    commit("3").await;
+    for (query, expected) in [
+        ("offset=@2020-12-03", &["3"][..]),
+        ("offset=@2020-12-04", &[]),
+        ("offset=@2020-12-03&isolation=uncommitted", &["aborted", "2", "3"]),
+    ] {
+        assert_eq!(values(&client.json(&format!("{RECORDS}?{query}")).await), expected, "{query}");
+    }
+    assert_eq!(search(&client, "until=2020-12-03").await, ["1", "2"]);
 }

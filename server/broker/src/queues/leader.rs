@@ -10,6 +10,7 @@ use raft::{Group, GroupId, NodeId, Offset, Term};
 use server_core::metadata::{Image, Queue, Topic};
 use server_core::partition::{
     CompactionDecisions, Partition, PartitionReadError, PartitionState, PartitionTransactions,
+    ReadView,
 };
 use server_core::queue::{Dispatcher, Disposition, Holder, PartitionQueues};
 use server_core::tasks::boxed;
@@ -317,7 +318,8 @@ impl QueueLeader {
             return 0;
         }
         let since = self.wall_ms().saturating_sub_unsigned(delay_ms) + 1;
-        match Box::pin(self.log.first_since(since, Offset::new(unread.start))).await {
+        let first = self.log.first_since(since, Offset::new(unread.start), ReadView::COMMITTED);
+        match Box::pin(first).await {
             Ok(Some(first)) => {
                 let recent = first.get().min(unread.end)..unread.end;
                 self.count_records(&recent).await.unwrap_or(recent.end - recent.start)

@@ -1,11 +1,13 @@
 //! The filter that selects the records of a search.
 
 use super::caseless::{fold, fold_escaped};
+use super::json_value::{is_number, is_same};
 use memchr::memmem::Finder;
 use protocol::batch::RecordRef;
 use protocol::json_field::Pointer;
 use protocol::timestamp;
-use serde_json::{Number, Value};
+use serde_json::Value;
+use serde_json::value::RawValue;
 use server_core::error::{Error, ErrorKind};
 
 /// The conditions of a search, as the user wrote them. A record matches if it meets all given
@@ -18,11 +20,11 @@ pub struct SearchConditions {
     pub key: Option<String>,
     /// A header, as `name=value` or only a name.
     pub header: Option<String>,
-    /// A field of a JSON value, as `pointer=value` with a JSON pointer (RFC 6901).
+    /// A field of a JSON value, as `field=value` with a JSON pointer (RFC 6901) or a dotted path.
     pub json: Option<String>,
     /// The earliest timestamp, as RFC 3339 or milliseconds since the Unix epoch.
     pub since: Option<String>,
-    /// The timestamp at which the scan of a partition stops, in the same formats as `since`.
+    /// The timestamp that a record must precede, in the same formats as `since`.
     pub until: Option<String>,
 }
 
@@ -38,40 +40,66 @@ pub struct RecordFilter {
     /// The start of the time range, in milliseconds since the Unix epoch.
     pub since: Option<i64>,
     /// The end of the time range, in milliseconds since the Unix epoch.
-    pub(super) until: Option<i64>,
+    until: Option<i64>,
 }
 
-/// A field of a JSON value, and its expected text.
+/// A field of a JSON value, and what it must be.
 #[derive(Debug)]
 struct FieldCondition {
     pointer: Pointer,
-    expected: Vec<u8>,
-    /// The expected text, if every matching document without an escape contains it.
+    /// The expected text of a string.
+    text: Vec<u8>,
+    /// The expected value of any other type, if the text is JSON.
+    value: Option<Box<RawValue>>,
+    /// A text that every matching document contains, unless it has an escape or an exponent.
     literal: Option<Box<Finder<'static>>>,
 }
 
 impl FieldCondition {
-    fn parse(text: &str) -> Option<Self> {
-        let (pointer, expected) = text.split_once('=')?;
-        // Objects, arrays and floats are compared in another spelling than that of the document.
-        let is_respelled = expected.starts_with(['{', '['])
-            || serde_json::from_str::<Number>(expected).is_ok_and(|number| number.is_f64());
+    fn parse(condition: &str) -> Option<Self> {
+        let (field, text) = condition.split_once('=')?;
+        // Unlike a raw value, a parsed one has a limited depth, which bounds the comparison.
+        let is_json = serde_json::from_str::<Value>(text).is_ok();
+        let value = serde_json::from_str::<Box<RawValue>>(text).ok().filter(|_| is_json);
+        let literal = match value.as_deref() {
+            Some(value) if is_number(value) => shortest_spelling(value.get()),
+            Some(value) => Some(value.get()).filter(|json| !json.starts_with(['{', '['])),
+            None => Some(text),
+        };
         Some(Self {
-            pointer: Pointer::parse(pointer)?,
-            expected: expected.as_bytes().to_vec(),
-            literal: (!is_respelled).then(|| Box::new(Finder::new(expected).into_owned())),
+            pointer: Pointer::parse(&Pointer::text_of(field)?)?,
+            text: text.as_bytes().to_vec(),
+            literal: literal.map(|literal| Box::new(Finder::new(literal).into_owned())),
+            value,
         })
     }
 
-    /// Returns the text of the field, unless the document cannot match.
-    fn text_in(&self, document: &[u8]) -> Option<String> {
+    /// Returns the field, unless the document cannot match.
+    fn find_in<'a>(&self, document: &'a [u8]) -> Option<&'a RawValue> {
         let lacks_literal = self.literal.as_ref().is_some_and(|it| it.find(document).is_none());
-        if lacks_literal && memchr::memchr(b'\\', document).is_none() {
+        let has_escape = || memchr::memchr(b'\\', document).is_some();
+        let follows_digit =
+            |at: usize| document.get(at.wrapping_sub(1)).is_some_and(u8::is_ascii_digit);
+        let has_exponent = || {
+            self.value.as_deref().is_some_and(is_number)
+                && memchr::memchr2_iter(b'e', b'E', document).any(follows_digit)
+        };
+        if lacks_literal && !has_escape() && !has_exponent() {
             return None;
         }
-        let found: Value = serde_json::from_slice(self.pointer.find(document)?).ok()?;
-        Some(if let Value::String(text) = found { text } else { found.to_string() })
+        serde_json::from_slice(self.pointer.find(document)?).ok()
     }
+}
+
+/// Returns the text that all spellings of a number without an exponent contain.
+fn shortest_spelling(number: &str) -> Option<&str> {
+    let digits = Some(number.trim_start_matches('-')).filter(|it| !it.contains(['e', 'E']))?;
+    let has_fraction = digits.contains('.');
+    Some(if has_fraction { digits.trim_end_matches('0').trim_end_matches('.') } else { digits })
+}
+
+fn folded(json: &RawValue) -> Option<Box<RawValue>> {
+    serde_json::from_slice(&fold(json.get().as_bytes())).ok()
 }
 
 /// The JSON of a record's key and value, where they were decoded with a schema.
@@ -95,8 +123,9 @@ impl RecordFilter {
             text.map(parse).transpose()
         };
         let json = conditions.json.as_ref().map(|json| {
-            FieldCondition::parse(json)
-                .ok_or_else(|| invalid(format!("json {json:?} is not /POINTER=VALUE")))
+            FieldCondition::parse(json).ok_or_else(|| {
+                invalid(format!("json {json:?} is not FIELD=VALUE, such as customer.id=17"))
+            })
         });
         let header = conditions.header.as_ref().map(|header| match header.split_once('=') {
             Some((name, value)) => (name.to_owned(), Some(value.as_bytes().to_vec())),
@@ -124,7 +153,8 @@ impl RecordFilter {
             key: self.key.as_deref().map(fold),
             header: self.header.map(|(name, value)| (name, value.as_deref().map(fold))),
             json: self.json.map(|field| FieldCondition {
-                expected: fold(&field.expected),
+                text: fold(&field.text),
+                value: field.value.and_then(|value| folded(&value)),
                 literal: None,
                 ..field
             }),
@@ -136,6 +166,21 @@ impl RecordFilter {
     fn is_equal(&self, expected: &[u8], bytes: Option<&[u8]>) -> bool {
         bytes
             .is_some_and(|it| if self.ignores_case { fold(it) == expected } else { it == expected })
+    }
+
+    /// Compares a string by its text, and anything else by its value.
+    fn has_value(&self, field: &FieldCondition, found: &RawValue) -> bool {
+        if found.get().starts_with('"') {
+            let text = serde_json::from_str::<String>(found.get()).ok();
+            return self.is_equal(&field.text, text.as_deref().map(str::as_bytes));
+        }
+        field.value.as_deref().is_some_and(|expected| {
+            if self.ignores_case {
+                folded(found).is_some_and(|found| is_same(expected, &found))
+            } else {
+                is_same(expected, found)
+            }
+        })
     }
 
     fn is_contained(&self, text: &Finder<'_>, bytes: &[u8]) -> bool {
@@ -162,6 +207,7 @@ impl RecordFilter {
             bytes.is_some_and(|bytes| self.is_contained(finder, bytes))
         };
         self.since.is_none_or(|since| record.timestamp >= since)
+            && self.until.is_none_or(|until| record.timestamp < until)
             && self.key.as_deref().is_none_or(is_key)
             && self.header.as_ref().is_none_or(|(name, value)| {
                 record.headers().any(|(header_name, header_value)| {
@@ -175,9 +221,8 @@ impl RecordFilter {
                 .is_none_or(|text| contains(text, value) || contains(text, key))
             && self.json.as_ref().is_none_or(|field| {
                 value.is_some_and(|document| {
-                    let text = field.text_in(document);
                     // Only a full parse rejects every invalid document, so a match pays for one.
-                    self.is_equal(&field.expected, text.as_deref().map(str::as_bytes))
+                    field.find_in(document).is_some_and(|found| self.has_value(field, found))
                         && serde_json::from_slice::<Value>(document).is_ok()
                 })
             })
@@ -222,6 +267,9 @@ mod tests {
             (SearchConditions { json: text("/paid=false"), ..none() }, false),
             (SearchConditions { since: text("1970-01-01T00:00:01Z"), ..none() }, true),
             (SearchConditions { since: text("1970-01-01T00:00:01.001Z"), ..none() }, false),
+            (SearchConditions { until: text("1970-01-01T00:00:01Z"), ..none() }, false),
+            (SearchConditions { until: text("1970-01-01T00:00:01.001Z"), ..none() }, true),
+            (SearchConditions { json: text("customer.name=Ada"), ..none() }, true),
             (SearchConditions { key: text("k"), contains: text("Bob"), ..none() }, false),
         ];
         for (conditions, expected) in cases {
@@ -251,10 +299,43 @@ mod tests {
     }
 
     #[test]
+    fn numbers_match_by_their_exact_value() {
+        for (wanted, stored, expected) in [
+            ("12.50", "12.50", true),
+            ("12.50", "12.5", true),
+            ("12.5", "12.500", true),
+            ("12.5", "1.25E+1", true),
+            ("1.25e1", "12.5", true),
+            ("100", "100.0", true),
+            ("100.0", "100", true),
+            ("0.001", "1e-3", true),
+            ("-0.0", "0", true),
+            ("-17", "-17.0", true),
+            ("17", "-17", false),
+            ("1", "10", false),
+            ("0.1", "0.10000000000000001", false),
+            ("9007199254740993", "9007199254740992.0", false),
+            ("18446744073709551617", "18446744073709551616", false),
+            ("18446744073709551617", "18446744073709551617", true),
+            ("12.50", r#""12.50""#, true),
+            ("12.5", r#""12.50""#, false),
+            ("017", "17", false),
+            ("null", "null", true),
+            (r#"{"x":[1.50]}"#, r#"{"x": [1.5]}"#, true),
+            ("[9007199254740993.0]", "[9007199254740992.0]", false),
+        ] {
+            let json = Some(format!("a={wanted}"));
+            let conditions = SearchConditions { json, ..SearchConditions::default() };
+            let document = format!(r#"{{"a":{stored}}}"#);
+            assert_eq!(matches(&conditions, &document), expected, "{wanted} and {stored}");
+        }
+    }
+
+    #[test]
     fn invalid_search_filters_are_rejected() {
         let text = |text: &str| Some(text.to_owned());
         for conditions in [
-            SearchConditions { json: text("customer=17"), ..SearchConditions::default() },
+            SearchConditions { json: text("=17"), ..SearchConditions::default() },
             SearchConditions { json: text("/customer"), ..SearchConditions::default() },
             SearchConditions { since: text("yesterday"), ..SearchConditions::default() },
         ] {

@@ -8,11 +8,13 @@
 //!   search        a scan of a topic for the records that match a filter
 //!   filter        the conditions of a search
 //!   caseless      the comparison of text without regard to case
+//!   json_value    the comparison of JSON by value
 //! ```
 
 mod caseless;
 mod filter;
 mod gather;
+mod json_value;
 mod long_poll;
 mod search;
 mod topic_fetch;
@@ -22,6 +24,6 @@ pub use filter::{DecodedText, RecordFilter, SearchConditions};
 pub(super) use gather::{CONCURRENT_READS_MAX, Gather};
 pub use long_poll::long_poll;
 pub(super) use long_poll::{ends_wait, has_records};
-pub use search::{PageMatcher, SearchStep, TopicSearch};
+pub use search::{MissingPartition, OnMissing, PageMatcher, SearchStep, TopicSearch};
 pub use topic_fetch::{PartitionReadResult, TopicFetch};
 pub use wait::{Holes, Wait};

@@ -3,6 +3,9 @@
 //! The partitions are read one page at a time, in round-robin order, up to the end that each had
 //! when the search began. After each page the search sleeps for as long as the page took, so that
 //! it does not delay producers.
+//!
+//! Timestamps can be in any order, and the log indexes only their maximum. The start of a time
+//! range therefore shortens the scan, but its end does not.
 
 use super::filter::{DecodedText, RecordFilter};
 use crate::replicas::{Fetch, Fetched, ReadSource, Replicas};
@@ -19,6 +22,9 @@ use tokio_util::sync::CancellationToken;
 
 /// The bytes of batches fetched per page.
 const PAGE_BYTES: usize = 1024 * 1024;
+/// The errors of a read that has waited for a leader in vain.
+const UNREACHABLE: [ErrorKind; 3] =
+    [ErrorKind::NoLeader, ErrorKind::BrokerUnavailable, ErrorKind::ReadTimedOut];
 
 /// A running search.
 pub struct TopicSearch {
@@ -26,8 +32,40 @@ pub struct TopicSearch {
     isolation: Isolation,
     /// The partitions, in round-robin order.
     partitions: Vec<PartitionScan>,
+    on_missing: OnMissing,
+    missing: Vec<MissingPartition>,
     matches_max: u64,
     totals: SearchTotals,
+}
+
+/// What a search does about a partition that has no leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OnMissing {
+    /// The search fails.
+    Fail,
+    /// The search continues with the other partitions.
+    Skip,
+}
+
+/// A partition that a search has given up.
+#[derive(Debug)]
+pub struct MissingPartition {
+    /// The number of the partition.
+    pub partition: PartitionId,
+    /// Why it could not be read.
+    pub error: Error,
+    /// The position from which it remains to be scanned.
+    from: FetchFrom,
+}
+
+impl OnMissing {
+    /// Gives up the partition of a fetch that has failed, or returns the error.
+    fn give_up(self, fetch: &Fetch, error: Error) -> Result<MissingPartition, Error> {
+        if self == Self::Skip && UNREACHABLE.contains(&error.kind) {
+            return Ok(MissingPartition { partition: fetch.partition, error, from: fetch.from });
+        }
+        Err(error)
+    }
 }
 
 /// The work that a search has done so far.
@@ -45,7 +83,7 @@ pub struct SearchTotals {
 pub enum SearchStep {
     /// A page was scanned.
     Scanned,
-    /// The next records were trimmed before they were scanned, so the search skipped them.
+    /// The next records were trimmed or have no leader, so the search skipped them.
     Skipped,
     /// All partitions have been scanned to their end.
     Complete,
@@ -86,6 +124,7 @@ impl TopicSearch {
         filter: RecordFilter,
         isolation: Isolation,
         matches_max: u64,
+        on_missing: OnMissing,
     ) -> Result<Self, Error> {
         let scans = starts.into_iter().map(|(partition, from)| {
             let fetch = Fetch {
@@ -97,10 +136,22 @@ impl TopicSearch {
                 wait: Duration::ZERO,
                 freshness: Freshness::Leader,
             };
-            PartitionScan::open(replicas, fetch, isolation, filter.until)
+            async move {
+                match PartitionScan::open(replicas, &fetch, isolation).await {
+                    Ok(scan) => Ok(Ok(scan)),
+                    Err(error) => on_missing.give_up(&fetch, error).map(Err),
+                }
+            }
         });
-        let partitions = try_join_all(scans).await?;
-        Ok(Self { filter, isolation, partitions, matches_max, totals: SearchTotals::default() })
+        let (mut partitions, mut missing) = (Vec::new(), Vec::new());
+        for opened in try_join_all(scans).await? {
+            match opened {
+                Ok(scan) => partitions.push(scan),
+                Err(partition) => missing.push(partition),
+            }
+        }
+        let totals = SearchTotals::default();
+        Ok(Self { filter, isolation, partitions, on_missing, missing, matches_max, totals })
     }
 
     /// Fetches and scans the next page. After an error, the next step retries the same page.
@@ -122,7 +173,8 @@ impl TopicSearch {
             return Ok(SearchStep::Complete);
         };
         let fetch = Fetch { from: FetchFrom::Offset(scan.next), ..scan.fetch.clone() };
-        let step = match cancel.run_until_cancelled(replicas.read(fetch, self.isolation)).await {
+        let read = replicas.read(fetch.clone(), self.isolation);
+        let step = match cancel.run_until_cancelled(read).await {
             None => return Ok(SearchStep::Cancelled),
             Some(Ok(PartitionRead { fetched, .. })) => {
                 let prepared = prepare(&fetched).await?;
@@ -137,7 +189,11 @@ impl TopicSearch {
                 scan.next = start.max(scan.next + 1);
                 Ok(SearchStep::Skipped)
             }
-            Some(Err(error)) => Err(error),
+            Some(Err(error)) => {
+                self.missing.push(self.on_missing.give_up(&fetch, error)?);
+                self.partitions.remove(index);
+                return Ok(SearchStep::Skipped);
+            }
         };
         sleep(started.elapsed()).await;
         step
@@ -196,33 +252,27 @@ impl TopicSearch {
         self.partitions.iter().filter(|scan| !scan.held_back.is_empty()).map(describe).collect()
     }
 
-    /// Returns the offsets from which another search can resume this one, in partition order.
-    pub fn positions(&self) -> Vec<(PartitionId, u64)> {
-        let mut positions: Vec<_> =
-            self.partitions.iter().map(|scan| (scan.fetch.partition, scan.next)).collect();
-        positions.sort_unstable();
+    /// Returns the partitions that the search has given up.
+    pub fn missing(&self) -> &[MissingPartition] {
+        &self.missing
+    }
+
+    /// Returns the positions from which another search can resume this one, in partition order.
+    pub fn positions(&self) -> Vec<(PartitionId, FetchFrom)> {
+        let scanned = |scan: &PartitionScan| (scan.fetch.partition, FetchFrom::Offset(scan.next));
+        let missing = self.missing.iter().map(|it| (it.partition, it.from));
+        let mut positions: Vec<_> = self.partitions.iter().map(scanned).chain(missing).collect();
+        positions.sort_unstable_by_key(|(partition, _)| *partition);
         positions
     }
 }
 
 impl PartitionScan {
-    async fn open(
-        replicas: &Replicas,
-        fetch: Fetch,
-        isolation: Isolation,
-        until: Option<i64>,
-    ) -> Result<Self, Error> {
-        let locate =
-            |from| replicas.locate(ReadSource::Leader, Fetch { from, ..fetch.clone() }, isolation);
-        let opened = locate(fetch.from).await?;
-        let end = match until {
-            Some(until) => locate(FetchFrom::Timestamp(until)).await?.from,
-            None => u64::MAX,
-        };
-        let readable = opened.end(isolation);
-        // A lookup by time stops at an open transaction too.
-        let held_end = if end < readable { readable } else { opened.tail.high_watermark };
-        Ok(Self { next: opened.from, end: end.min(readable), held_back: readable..held_end, fetch })
+    async fn open(replicas: &Replicas, fetch: &Fetch, isolation: Isolation) -> Result<Self, Error> {
+        let opened = replicas.locate(ReadSource::Leader, fetch.clone(), isolation).await?;
+        let end = opened.end(isolation);
+        let held_back = end..opened.tail.high_watermark;
+        Ok(Self { fetch: fetch.clone(), next: opened.from, end, held_back })
     }
 }
 

@@ -75,7 +75,7 @@ impl Partition {
         let bytes_min = params.bytes_min.min(params.bytes_max);
         let mut watermarks = self.group.watch_watermark();
         let mut roles = self.group.watch_role();
-        let from = self.resolve(&params, view.isolation).await?;
+        let from = self.resolve(&params, view).await?;
         let mut read = ReadProgress {
             from,
             next: from,

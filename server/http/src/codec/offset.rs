@@ -5,6 +5,17 @@ use protocol::timestamp;
 use server_broker::FetchFrom;
 use server_core::error::{Error, ErrorKind};
 
+/// Returns the text that [`parse`] reads as this position.
+pub(crate) fn to_text(position: FetchFrom) -> String {
+    match position {
+        FetchFrom::Offset(offset) => offset.to_string(),
+        FetchFrom::Earliest => "earliest".to_owned(),
+        FetchFrom::Latest => "latest".to_owned(),
+        FetchFrom::Last(count) => format!("-{count}"),
+        FetchFrom::Timestamp(ms) => format!("@{}", timestamp::to_text(ms)),
+    }
+}
+
 /// Parses a position in a log.
 ///
 /// | text | position |

@@ -9,6 +9,7 @@ use super::framing::Framing;
 use super::held_back::HeldBack;
 use super::stream_retry::StreamRetry;
 use crate::auth::RequestPrincipal;
+use crate::codec::offset;
 use crate::codec::record::native;
 use crate::decoding::Decode;
 use crate::derives::IntoParams;
@@ -23,7 +24,8 @@ use protocol::api::Isolation;
 use protocol::{PartitionId, TopicName};
 use serde::{Deserialize, Serialize};
 use server_broker::{
-    DecodedText, Fetched, PageMatcher, RecordFilter, SearchConditions, SearchStep, TopicSearch,
+    DecodedText, FetchFrom, Fetched, OnMissing, PageMatcher, RecordFilter, SearchConditions,
+    SearchStep, TopicSearch,
 };
 use server_core::client_limits::{Budget, ConcurrencyPermit, ResponseBuffer};
 use server_core::error::{Error, ErrorKind};
@@ -48,8 +50,8 @@ pub(super) struct SearchParams {
     /// Match records with this header: `name=value`, or only a name to match any value.
     #[param(example = "source=web")]
     header: Option<String>,
-    /// Match a field of a JSON value, given as a JSON pointer (RFC 6901) and the expected value:
-    /// `/customer/id=17`.
+    /// Match a field of a JSON value, given as a JSON pointer (RFC 6901) or a dotted path, and the
+    /// expected value: `/customer/id=17` or `customer.id=17`. Numbers match by value.
     #[param(example = "/customer/id=17")]
     json: Option<String>,
     /// Ignore case, in any script, in `contains`, `key` and the values of `header` and `json`.
@@ -58,7 +60,8 @@ pub(super) struct SearchParams {
     /// Match records with this timestamp or a later one: RFC 3339, or milliseconds since the Unix
     /// epoch.
     since: Option<String>,
-    /// Stop before the first record with this timestamp or a later one.
+    /// Match records with an earlier timestamp. Timestamps can be out of order, so the scan still
+    /// goes to the end of each partition.
     until: Option<String>,
     /// The partitions to search and their start offsets, as `partition:offset,…`. By default, all
     /// partitions are searched from the beginning.
@@ -76,6 +79,16 @@ pub(super) struct SearchParams {
     /// `contains`, `key` and `json` to the decoded JSON.
     #[param(inline)]
     decode: Option<Decode>,
+    /// Search the other partitions if some have no leader, instead of failing. The progress lines
+    /// list those in `missing`, and the last one has `"end": "partial"` in place of `"all"`.
+    partial: Option<bool>,
+}
+
+/// A partition that was not searched to its end.
+#[derive(Debug, Serialize)]
+struct Missing<'a> {
+    partition: u32,
+    message: &'a str,
 }
 
 /// The progress of a search.
@@ -95,8 +108,12 @@ struct Progress<'a> {
     left_records: u64,
     /// The position to resume from, in the syntax of the `offsets` parameter.
     offsets: String,
+    /// The partitions that a search with `partial` has given up.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    missing: Vec<Missing<'a>>,
     /// Why the search ended; present only in the last line. `all` means that all records were
-    /// scanned, `found` that `max_found` was reached, and `shutting_down` that the node is shutting
+    /// scanned, `partial` that all were except in the `missing` partitions,
+    /// `found` that `max_found` was reached, and `shutting_down` that the node is shutting
     /// down.
     #[serde(skip_serializing_if = "Option::is_none")]
     end: Option<&'static str>,
@@ -152,6 +169,7 @@ pub(super) async fn search(
         max_found,
         isolation,
         decode,
+        partial,
     } = params;
     let isolation = isolation.unwrap_or_default();
     let filter =
@@ -164,10 +182,12 @@ pub(super) async fn search(
     }
     let permit = budget.try_acquire_stream()?;
     let partitions = state.broker.cluster().topic(&topic)?.partitions;
-    let since = filter.since.map(|since| format!("@{}", protocol::timestamp::to_text(since)));
+    let since = filter.since.map(|since| offset::to_text(FetchFrom::Timestamp(since)));
     let starts = start_positions(offsets.as_deref(), since.as_deref(), &topic, partitions)?;
+    let on_missing = if partial == Some(true) { OnMissing::Skip } else { OnMissing::Fail };
+    let replicas = state.broker.replicas();
     let search =
-        TopicSearch::open(state.broker.replicas(), &topic, starts, filter, isolation, found_max)
+        TopicSearch::open(replicas, &topic, starts, filter, isolation, found_max, on_missing)
             .await?;
     let page_decoder = PageDecoder::new(decode, &state);
     let held_back = HeldBack::with_causes(&state, &principal, search.held_back()).await;
@@ -221,7 +241,8 @@ impl SearchStream {
                 page.finish()
             }
             Ok(SearchStep::Skipped) => Framing::Lines.heartbeat(),
-            Ok(SearchStep::Complete) => self.last_line("all"),
+            Ok(SearchStep::Complete) if self.search.missing().is_empty() => self.last_line("all"),
+            Ok(SearchStep::Complete) => self.last_line("partial"),
             Ok(SearchStep::Cancelled) => self.last_line("shutting_down"),
             Err(error) => {
                 // Return the memory of a partial page to the budget before waiting to retry.
@@ -247,8 +268,12 @@ impl SearchStream {
     fn write_progress(&self, mut to: impl Write, end: Option<&'static str>) {
         let totals = self.search.totals();
         let positions = self.search.positions().into_iter();
-        let offsets: Vec<String> =
-            positions.map(|(PartitionId(partition), next)| format!("{partition}:{next}")).collect();
+        let offsets: Vec<String> = positions
+            .map(|(PartitionId(partition), next)| format!("{partition}:{}", offset::to_text(next)))
+            .collect();
+        let missing = self.search.missing().iter();
+        let missing =
+            missing.map(|it| Missing { partition: it.partition.0, message: &it.error.message });
         let progress = Progress {
             scanned_records: totals.scanned_records,
             scanned_bytes: totals.scanned_bytes,
@@ -256,6 +281,7 @@ impl SearchStream {
             undecoded_records: Some(totals.undecoded_records).filter(|count| *count > 0),
             left_records: self.search.remaining_records(),
             offsets: offsets.join(","),
+            missing: missing.collect(),
             end,
             held_back: end.map(|_| &self.held_back),
         };
