@@ -45,3 +45,6 @@ pub const BULK_LETTERS_LEVEL: u32 = 8;
 
 /// The calls that read and conditionally write a key, and the topic setting `key.index`.
 pub const KEYS_LEVEL: u32 = 8;
+
+/// The call that returns what a coordinator has observed of a group's polls and progress.
+pub const GROUP_ACTIVITY_LEVEL: u32 = 8;

@@ -101,6 +101,44 @@ pub struct MemberView {
     pub settings: BTreeMap<String, String>,
 }
 
+/// Whether a consumer group works off its lag.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum LagProgress {
+    /// There is no lag.
+    CaughtUp,
+    /// The oldest unread record is less than ten seconds old.
+    KeepingUp,
+    /// The offset advances, and the lag has shrunk.
+    CatchingUp,
+    /// The lag has not shrunk.
+    FallingBehind,
+    /// There is lag, but neither a member nor a recent commit.
+    NoMember,
+    /// There is a member, but records have waited at one offset for 30 seconds.
+    Stuck,
+    /// The lag is unknown, or the coordinator has not watched it for long enough.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+impl LagProgress {
+    /// Orders the values from good to bad.
+    const fn severity(self) -> u8 {
+        match self {
+            Self::CaughtUp => 0,
+            Self::KeepingUp => 1,
+            Self::CatchingUp => 2,
+            Self::Unknown => 3,
+            Self::FallingBehind => 4,
+            Self::NoMember => 5,
+            Self::Stuck => 6,
+        }
+    }
+}
+
 /// The committed offset and lag of a consumer group in one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -124,6 +162,18 @@ pub struct LagView {
     pub lag: Option<u64>,
     /// The id of the member that consumes the partition.
     pub member_id: Option<String>,
+    /// The age in seconds of the oldest record that counts as lag, or null if that is unknown.
+    pub lag_seconds: Option<u64>,
+    /// The time of the member's last poll. Null unless it has `delivery=server` and has polled this
+    /// coordinator: brokers do not see the polls of a member that fetches for itself.
+    pub polled_at_ms: Option<i64>,
+    /// The next offset to deliver to the member. Null in the same cases as `polled_at_ms`.
+    pub position: Option<u64>,
+    /// The time since which the coordinator has seen records waiting at the same offset.
+    pub stalled_since_ms: Option<i64>,
+    /// Whether the group works off the lag.
+    #[serde(default)]
+    pub progress: LagProgress,
 }
 
 /// The full description of a consumer group.
@@ -146,6 +196,26 @@ pub struct GroupView {
     pub offsets: Vec<LagView>,
     /// The total lag, summed over the partitions whose lag is known.
     pub lag: u64,
+    /// The highest `lag_seconds` of the partitions, or null if it is known in none.
+    pub lag_seconds: Option<u64>,
+    /// The worst `progress` of the partitions.
+    #[serde(default)]
+    pub progress: LagProgress,
+}
+
+impl GroupView {
+    /// Derives the group's totals from its `offsets`.
+    #[must_use]
+    pub fn with_totals(self) -> Self {
+        let rows = || self.offsets.iter();
+        let worst = rows().map(|row| row.progress).max_by_key(|progress| progress.severity());
+        Self {
+            lag: rows().filter_map(|row| row.lag).sum(),
+            lag_seconds: rows().filter_map(|row| row.lag_seconds).max(),
+            progress: worst.unwrap_or(LagProgress::CaughtUp),
+            ..self
+        }
+    }
 }
 
 impl From<&TopicPartition> for PlaceView {

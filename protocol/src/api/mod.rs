@@ -40,7 +40,7 @@ pub use counts::{RecordCount, RecordCounts};
 pub use diagnosis::{Advice, Diagnosis, ReplicaDiagnosis, Standing};
 pub use failures::{FailureReport, FailureScenario, RepairOutlook};
 pub use group::{
-    CommittedOffset, GroupSummary, GroupView, LagView, MemberView, PlaceView, ResetRow,
+    CommittedOffset, GroupSummary, GroupView, LagProgress, LagView, MemberView, PlaceView, ResetRow,
 };
 pub use health::{HealthProblem, HealthProblemKind, HealthReport, HealthView, RaftGroupName};
 pub use impact::{Impact, Loss, LossKind};

@@ -11,8 +11,8 @@ use super::copies::{CheckClaim, GetMirrors, GetRounds, MirrorSessionHeartbeat, R
 use super::groups::{
     BeginPoll, CheckPollDelivery, Commit, CommitForward, CommitReceived, DeleteGroup,
     DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetExpiringOffsets,
-    GetHolds, GetOffsetsWithStability, GetPartitionCommits, GetPositions, GetResets, Join, Leave,
-    ListGroups, MemberHeartbeat, Seek, StartAddedPartitions, Subscribe,
+    GetGroupActivity, GetHolds, GetOffsetsWithStability, GetPartitionCommits, GetPositions,
+    GetResets, Join, Leave, ListGroups, MemberHeartbeat, Seek, StartAddedPartitions, Subscribe,
 };
 use super::keys::KeepIndex;
 use super::lag::{GetFirstReads, ShareReadStarts};
@@ -263,6 +263,7 @@ impl PeerService {
             Seek::KIND => raw.prepare::<Seek>(groups),
             GetPositions::KIND => raw.prepare::<GetPositions>(groups),
             GetPartitionCommits::KIND => raw.prepare::<GetPartitionCommits>(groups),
+            GetGroupActivity::KIND => raw.prepare::<GetGroupActivity>(groups),
             GetHolds::KIND => raw.prepare::<GetHolds>(groups),
             GetExpiringOffsets::KIND => raw.prepare::<GetExpiringOffsets>(groups),
             StartAddedPartitions::KIND => raw.prepare::<StartAddedPartitions>(groups),

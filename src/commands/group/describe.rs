@@ -1,6 +1,7 @@
 //! `ottla group describe`.
 
 use super::or_dash;
+use crate::cli::clock::{self, format_age};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -8,7 +9,7 @@ use crate::cli::size::{Count, pluralize};
 use crate::cli::table::Table;
 use crate::commands::held_back;
 use client::Client;
-use protocol::api::{GroupView, PlaceView};
+use protocol::api::{GroupView, LagProgress, LagView, PlaceView};
 use server_core::coordinator::GroupName;
 use std::collections::BTreeMap;
 
@@ -30,14 +31,14 @@ pub(super) async fn run(
         Ok(group) => group,
         Err(error) => return Err(super::group_failure(client, &args.name, error).await),
     };
-    output.result(&group, format_group)?;
+    output.result(&group, |group| format_group(group, clock::now_ms()))?;
     output.flush()?;
     let partitions = group.offsets.iter().map(|row| (row.topic.as_str(), row.partition)).collect();
     held_back::warn(&held_back::in_partitions(client, partitions).await, output);
     Ok(Exit::Done)
 }
 
-fn format_group(group: &GroupView) -> String {
+fn format_group(group: &GroupView, now_ms: i64) -> String {
     let mut text = format!(
         "group        {}\nstate        {}\ngeneration   {}\nassignor     {}\ncoordinator  {}\n\
          lag          {}",
@@ -53,11 +54,54 @@ fn format_group(group: &GroupView) -> String {
         text += ", plus an unknown number in ";
         text += &pluralize(unknown, "partition");
     }
-    for table in [members_table(group), offsets_table(group)].into_iter().flatten() {
+    if let Some(row) = group.offsets.iter().find(|row| row.progress == group.progress) {
+        text += "\nprogress     ";
+        text += &explain(row, now_ms);
+    }
+    for table in [members_table(group), offsets_table(group, now_ms)].into_iter().flatten() {
         text += "\n\n";
         text += &table;
     }
     text
+}
+
+const fn progress_name(progress: LagProgress) -> &'static str {
+    match progress {
+        LagProgress::CaughtUp => "caught up",
+        LagProgress::KeepingUp => "keeping up",
+        LagProgress::CatchingUp => "catching up",
+        LagProgress::FallingBehind => "falling behind",
+        LagProgress::NoMember => "no member",
+        LagProgress::Stuck => "stuck",
+        LagProgress::Unknown => "unknown",
+    }
+}
+
+fn age_since(time_ms: Option<i64>, now_ms: i64) -> String {
+    format_age(time_ms.map(|ms| u64::try_from(now_ms.saturating_sub(ms)).unwrap_or(0)))
+}
+
+/// Describes the progress of a group by one of its worst partitions.
+fn explain(row: &LagView, now_ms: i64) -> String {
+    let name = progress_name(row.progress);
+    let at = format!("{}-{}", row.topic, row.partition);
+    let reason = match row.progress {
+        LagProgress::CaughtUp | LagProgress::KeepingUp => return name.to_owned(),
+        LagProgress::CatchingUp => format!("the lag in {at} is shrinking"),
+        LagProgress::FallingBehind => format!("the lag in {at} is not shrinking"),
+        LagProgress::NoMember => format!("nothing reads {at}"),
+        LagProgress::Stuck => {
+            let poll = match row.polled_at_ms {
+                Some(_) => format!("was {} ago", age_since(row.polled_at_ms, now_ms)),
+                None => "is unknown".to_owned(),
+            };
+            let stalled = age_since(row.stalled_since_ms, now_ms);
+            format!("the offset in {at} has not moved for {stalled}; the last poll {poll}")
+        }
+        LagProgress::Unknown if row.lag.is_none() => format!("{at} does not respond"),
+        LagProgress::Unknown => format!("the coordinator has not seen a trend in {at} yet"),
+    };
+    format!("{name}: {reason}")
 }
 
 fn members_table(group: &GroupView) -> Option<String> {
@@ -86,9 +130,21 @@ fn format_assignment(partitions: &[PlaceView]) -> String {
     if text.is_empty() { "-".to_owned() } else { text }
 }
 
-fn offsets_table(group: &GroupView) -> Option<String> {
-    let headers = ["TOPIC", "PARTITION", "COMMITTED", "START", "END", "LAG", "MEMBER"];
-    let mut table = Table::new(headers).right_align([1, 2, 3, 4, 5]);
+fn offsets_table(group: &GroupView, now_ms: i64) -> Option<String> {
+    let headers = [
+        "TOPIC",
+        "PARTITION",
+        "COMMITTED",
+        "START",
+        "END",
+        "LAG",
+        "MEMBER",
+        "OLDEST",
+        "LAST POLL",
+        "LAST COMMIT",
+        "PROGRESS",
+    ];
+    let mut table = Table::new(headers).right_align([1, 2, 3, 4, 5, 7, 8, 9]);
     for row in &group.offsets {
         table.row([
             row.topic.clone(),
@@ -98,6 +154,12 @@ fn offsets_table(group: &GroupView) -> Option<String> {
             or_dash(row.log_end),
             or_dash(row.lag),
             or_dash(row.member_id.as_ref()),
+            format_age(
+                row.lag_seconds.filter(|_| row.lag > Some(0)).map(|it| it.saturating_mul(1000)),
+            ),
+            age_since(row.polled_at_ms, now_ms),
+            age_since(row.committed_at_ms, now_ms),
+            progress_name(row.progress).to_owned(),
         ]);
     }
     (!group.offsets.is_empty()).then(|| table.render())

@@ -1,7 +1,7 @@
 //! Consumer lag: all views agree, also before the first commit and after restarts.
 
-use crate::harness::cli::ottla_json;
-use crate::harness::http::metric_value;
+use crate::harness::cli::{ottla, ottla_json};
+use crate::harness::http::{Poller, metric_value, values};
 use crate::harness::{Cluster, Options, eventually};
 use crate::kafka::{Connection, FETCH, fetch_request};
 use jiff::Timestamp;
@@ -114,4 +114,65 @@ async fn a_kafka_consumer_without_a_commit_lags_from_its_first_fetch_after_all_n
     }
     join_group(&cluster).await;
     wait_for_lag(&cluster, others[0], "g", 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopped_group_lags_in_the_partitions_in_which_it_has_not_committed() {
+    let cluster = Cluster::start(Options::with_nodes(1)).await;
+    let node = cluster.http(0);
+    node.create_topic("t", json!({"partitions": 2})).await;
+    let now_ms = Timestamp::now().as_millisecond();
+    let records = [(0, 9), (1, 2), (1, 1)].map(|(partition, hours)| {
+        json!({"partition": partition, "value": "v", "timestamp": now_ms - hours * 3_600_000})
+    });
+    node.produce_records("t", &records).await;
+    let offsets = json!({"offsets": [{"topic": "t", "partition": 0, "offset": 1}]});
+    node.call("PUT /v1/groups/g/offsets", &offsets).await;
+    wait_for_lag(&cluster, 0, "g", 2).await;
+    let view = node.json("/v1/groups/g").await;
+    let row = ["committed", "lag", "progress"].map(|field| &view["offsets"][1][field]);
+    assert_eq!(json!(row), json!([null, 2, "no_member"]), "{view}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_is_stuck_until_its_offset_moves() {
+    let cluster = start_with_old_records(3).await;
+    let node = cluster.http(0);
+    for delivery in ["server", "client"] {
+        let member = json!({
+            "member_id": "m", "topics": ["t"], "delivery": delivery, "session_timeout_ms": 600_000,
+        });
+        let offsets = json!({"offsets": [{"topic": "t", "partition": 0, "offset": 1}]});
+        node.call(&format!("PUT /v1/groups/{delivery}/offsets"), &offsets).await;
+        node.call(&format!("POST /v1/groups/{delivery}/members"), &member).await;
+    }
+    let poller = Poller::new("/v1/groups/server/members/m");
+    eventually("the member gets a record", async || {
+        (!values(&poller.poll(&node, "max_records=1").await).is_empty()).then_some(())
+    })
+    .await;
+    let wait_for = async |group: &str, progress: &str| {
+        eventually(&format!("group {group} is {progress}"), async || {
+            let view = cluster.get(1, &format!("/v1/groups/{group}/lag")).await?;
+            (view["progress"] == progress).then(|| view["partitions"][0].clone())
+        })
+        .await
+    };
+    let row = wait_for("server", "stuck").await;
+    assert_eq!(row["lag_seconds"].as_u64().unwrap() / HOUR_SECONDS, 3, "{row}");
+    assert_eq!(row["position"], 2, "{row}");
+    assert!(row["polled_at_ms"].as_i64() >= row["committed_at_ms"].as_i64(), "{row}");
+    let row = wait_for("client", "stuck").await;
+    assert!(row["polled_at_ms"].is_null() && row["stalled_since_ms"].is_i64(), "{row}");
+    for (group, poll) in [("server", "the last poll was"), ("client", "the last poll is unknown")] {
+        let mut describe = ottla();
+        describe.args(["--server", &cluster.nodes[0].http, "group", "describe", group]);
+        let output = describe.env_remove("OTTLA_FORMAT").output().unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        assert!(text.contains("stuck: the offset in t-0") && text.contains(poll), "{text}");
+    }
+
+    // The next poll confirms and commits the first record.
+    poller.poll(&node, "max_records=1").await;
+    assert_eq!(wait_for("server", "catching_up").await["lag"], 2);
 }

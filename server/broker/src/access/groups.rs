@@ -60,9 +60,8 @@ impl Principal {
     /// Removes the topics that the client may not describe from the description of a group,
     /// including their lag.
     pub fn visible_group(&self, mut view: GroupView) -> GroupView {
-        let hidden = view.offsets.extract_if(.., |row| !self.sees(ResourceKind::Topic, &row.topic));
-        view.lag = view.lag.saturating_sub(hidden.filter_map(|row| row.lag).sum());
+        view.offsets.retain(|row| self.sees(ResourceKind::Topic, &row.topic));
         view.members = view.members.into_iter().map(|member| self.visible(member)).collect();
-        view
+        view.with_totals()
     }
 }

@@ -2,16 +2,19 @@
 //! partition leaders.
 
 use super::ConsumerGroups;
+use super::activity::GroupActivity;
 use super::classic::{CurrentGroup, member_topics};
+use super::coordinator::now_ms;
 use super::origin::{is_origin, member_host};
-use super::progress::{GroupProgress, HostedMember, partition_owners};
-use crate::lag::ReadStarts;
-use crate::replicas::Counted;
+use super::progress::{GroupProgress, HostedMember, PartitionProgress, partition_owners};
+use crate::lag::{ReadStarts, Reading, Symptoms};
+use crate::replicas::{Counted, READ_TIMEOUT};
 use bytes::Bytes;
 use futures::StreamExt;
+use futures::future::join;
 use futures::stream;
 use protocol::TopicPartition;
-use protocol::api::{GroupSummary, GroupView, LagView, MemberView, PlaceView};
+use protocol::api::{GroupSummary, GroupView, LagProgress, LagView, MemberView, PlaceView};
 use protocol::kafka::consumer::assigned_partitions;
 use serde::{Deserialize, Serialize};
 use server_core::coordinator::classic::CONSUMER;
@@ -23,6 +26,7 @@ use server_core::error::{Error, ErrorKind};
 use server_core::fan_out::FanOut;
 use server_core::metadata::Image;
 use std::collections::BTreeMap;
+use tokio::time::Instant;
 
 /// The maximum number of partitions whose log offsets are queried concurrently.
 const LOOKUPS_IN_FLIGHT_MAX: usize = 16;
@@ -210,23 +214,49 @@ fn member_view(member: &Member) -> MemberView {
     }
 }
 
+/// The records of a partition that count as a group's lag.
+struct Unread {
+    log: Counted,
+    reading: Reading,
+    /// The time of the first one, if it could be read.
+    oldest_ms: Option<i64>,
+}
+
 fn lag_view(
-    tp: &TopicPartition,
+    row: &PartitionProgress,
     stored: Option<&Committed>,
-    counted: Option<&Counted>,
+    unread: Option<&Unread>,
     owner: Option<&str>,
+    activity: &GroupActivity,
 ) -> LagView {
-    let committed = stored.map(|stored| stored.offset.get());
+    let committed_at_ms = stored.map(|stored| stored.committed_at_ms);
+    let symptoms = unread.map(|unread| Symptoms {
+        now: unread.reading,
+        oldest_ms: unread.oldest_ms,
+        has_member: owner.is_some(),
+        committed_at_ms,
+        trend: activity.trends.get(&row.log).copied(),
+    });
+    let lag_seconds = unread.and_then(|Unread { reading, oldest_ms, .. }| {
+        let oldest_ms = if reading.records == 0 { reading.at_ms } else { (*oldest_ms)? };
+        Some(u64::try_from(reading.at_ms.saturating_sub(oldest_ms) / 1000).unwrap_or(0))
+    });
+    let poll = activity.polls.get(&row.at);
     LagView {
-        topic: tp.topic.to_string(),
-        partition: tp.partition.0,
-        committed,
+        topic: row.at.topic.to_string(),
+        partition: row.at.partition.0,
+        committed: stored.map(|stored| stored.offset.get()),
         metadata: stored.map_or_else(String::new, |stored| stored.metadata.clone()),
-        committed_at_ms: stored.map(|stored| stored.committed_at_ms),
-        log_start: counted.map(|counted| counted.log_start),
-        log_end: counted.map(|counted| counted.high_watermark),
-        lag: counted.map(|counted| counted.records.iter().sum()),
+        committed_at_ms,
+        log_start: unread.map(|unread| unread.log.log_start),
+        log_end: unread.map(|unread| unread.log.high_watermark),
+        lag: unread.map(|unread| unread.reading.records),
         member_id: owner.map(str::to_owned),
+        lag_seconds,
+        polled_at_ms: poll.map(|poll| poll.at_ms),
+        position: poll.and_then(|poll| poll.position),
+        stalled_since_ms: symptoms.and_then(|symptoms| symptoms.stalled_since_ms()),
+        progress: symptoms.map_or(LagProgress::Unknown, |symptoms| symptoms.progress()),
     }
 }
 
@@ -256,8 +286,8 @@ impl ConsumerGroups {
         led.flat_map(|open| open.groups.with_groups(progress)).collect()
     }
 
-    /// Describes a group, with the log offsets and the lag of every partition that is assigned or
-    /// has a committed offset.
+    /// Describes a group, with the log offsets and the lag of every partition that it reads or
+    /// has read.
     pub(super) async fn view(&self, snapshot: &GroupSnapshot, coordinator: u64) -> GroupView {
         let image = self.router.image();
         // Ignore offsets from an earlier topic of the same name.
@@ -275,13 +305,14 @@ impl ConsumerGroups {
             .iter()
             .map(|row| (row.at.clone(), row.lag_start(&self.read_starts).offset()))
             .collect();
-        let counts = self.count_unread(starts).await;
+        let (unread, activity) =
+            Box::pin(join(self.measure_unread(starts), self.activity(&snapshot.row.name))).await;
         let owners = partition_owners(&members);
-        let view = |tp: &TopicPartition| {
-            let owner = owners.get(tp).map(|(owner, _)| owner.member_id.as_str());
-            lag_view(tp, stored.get(tp).copied(), counts.get(tp), owner)
+        let view = |row: &PartitionProgress| {
+            let owner = owners.get(&row.at).map(|(owner, _)| owner.member_id.as_str());
+            lag_view(row, stored.get(&row.at).copied(), unread.get(&row.at), owner, &activity)
         };
-        let offsets: Vec<LagView> = progress.partitions.iter().map(|row| view(&row.at)).collect();
+        let offsets: Vec<LagView> = progress.partitions.iter().map(view).collect();
         let GroupSummary { group, state, generation, assignor, coordinator, .. } =
             snapshot.row.clone().summary(coordinator);
         GroupView {
@@ -290,20 +321,31 @@ impl ConsumerGroups {
             generation,
             assignor,
             coordinator,
-            lag: offsets.iter().filter_map(|row| row.lag).sum(),
             offsets,
             members: members.into_iter().map(|(member, _)| member).collect(),
+            lag: 0,
+            lag_seconds: None,
+            progress: LagProgress::Unknown,
         }
+        .with_totals()
     }
 
-    /// Counts the records from the given offset on, in each partition that has a leader.
-    async fn count_unread(
+    /// Measures the records from the given offset on, in each partition that has a leader.
+    async fn measure_unread(
         &self,
         starts: Vec<(TopicPartition, u64)>,
-    ) -> BTreeMap<TopicPartition, Counted> {
+    ) -> BTreeMap<TopicPartition, Unread> {
         let lookups = stream::iter(starts).map(|(tp, start)| async move {
-            let counted = self.replicas.count_from(&tp, start).await;
-            counted.ok().map(|counted| (tp, counted))
+            let log = self.replicas.count_from(&tp, start).await.ok()?;
+            let records = log.records.iter().sum();
+            let mut oldest_ms = None;
+            if records > 0 {
+                let deadline = Instant::now() + READ_TIMEOUT;
+                let found = self.replicas.find_oldest(&tp, vec![(start, None)], deadline).await;
+                oldest_ms = found.into_iter().flatten().next().map(|oldest| oldest.time_ms);
+            }
+            let reading = Reading { at_ms: now_ms(), start, records };
+            Some((tp, Unread { log, reading, oldest_ms }))
         });
         lookups.in_any_order(LOOKUPS_IN_FLIGHT_MAX).filter_map(std::future::ready).collect().await
     }

@@ -18,6 +18,7 @@
 //! the positions of members with `delivery=server`) is rebuilt by the next leader, so no records
 //! are lost but some may be delivered twice.
 
+mod activity;
 mod bulk;
 mod calls;
 mod classic;
@@ -41,6 +42,7 @@ mod serve;
 mod share;
 mod start_offsets;
 
+pub(super) use activity::GetGroupActivity;
 pub(super) use bulk::{CommitForward, ExportOffsets};
 pub(super) use calls::{
     BeginPoll, CheckPollDelivery, Commit, CommitReceived, DeleteGroup, DeleteOffsets,
@@ -65,7 +67,7 @@ pub(super) use reset_marks::GetResets;
 
 use super::access::Access;
 use super::cluster::{Change, Cluster};
-use super::lag::ReadStarts;
+use super::lag::{ReadStarts, Trends};
 use super::replicas::{READ_TIMEOUT, Replicas};
 use super::routing::{Call, Router, Serve, Target};
 use coordinator::Coordinator;
@@ -109,6 +111,8 @@ pub struct ConsumerGroups {
     cluster: Arc<Cluster>,
     acls: MemberAcls,
     read_starts: ReadStarts,
+    /// The monitor adds a round of samples every few seconds.
+    pub(crate) trends: Mutex<Trends>,
     live: LiveConfig,
     /// The coordinators whose replicas are open on this node.
     coordinators: Mutex<BTreeMap<GroupId, Arc<Coordinator>>>,
@@ -132,6 +136,7 @@ impl ConsumerGroups {
     ) -> Self {
         Self {
             read_starts: ReadStarts::new(Arc::clone(&router), replicas.store().state().clone()),
+            trends: Mutex::default(),
             router,
             replicas,
             cluster,

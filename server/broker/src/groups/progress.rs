@@ -11,6 +11,9 @@ use server_core::coordinator::{Committed, GroupName};
 use server_core::metadata::Image;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// How long after its last commit a group without members still counts as active.
+const ACTIVE_MS: i64 = 60_000;
+
 /// A member, with the address from which it joined if that was recorded.
 pub(super) type HostedMember = (MemberView, Option<String>);
 
@@ -18,7 +21,8 @@ pub(super) type HostedMember = (MemberView, Option<String>);
 pub(crate) struct GroupProgress {
     pub(crate) name: GroupName,
     pub(crate) members: usize,
-    /// The partitions that are assigned or have a committed offset, in order.
+    last_commit_ms: Option<i64>,
+    /// The partitions that are assigned, have a committed offset or are unattended, in order.
     pub(crate) partitions: Vec<PartitionProgress>,
 }
 
@@ -55,7 +59,10 @@ impl GroupProgress {
             } else {
                 Commits::InOtherTopicsOnly
             };
-            let (owner, host) = owners.get(at)?;
+            let Some((owner, host)) = owners.get(at) else {
+                let position = Position::Unattended;
+                return Some(PartitionProgress { at: at.clone(), log, position, reader: None });
+            };
             let position = Position::Uncommitted(policy_of(owner), commits);
             let reader = position.uses(ReadStart::Fetched(0)).then(|| {
                 let host = host.as_deref().unwrap_or_default();
@@ -63,9 +70,24 @@ impl GroupProgress {
             });
             Some(PartitionProgress { at: at.clone(), log, position, reader })
         };
-        let partitions: BTreeSet<_> = stored.keys().copied().chain(owners.keys()).collect();
+        // Members that have only some partitions of a topic have chosen not to read the others.
+        let attended: BTreeSet<&TopicName> = owners.keys().map(|at| &at.topic).collect();
+        let unattended = committed_topics.difference(&attended).flat_map(|&topic| {
+            let count = image.topic(topic).map_or(0, |topic| topic.partitions.len());
+            (0..).take(count).map(|number| TopicPartition::new(topic.clone(), PartitionId(number)))
+        });
+        let unattended: Vec<_> = unattended.collect();
+        let partitions: BTreeSet<_> =
+            stored.keys().copied().chain(owners.keys()).chain(&unattended).collect();
         let partitions = partitions.into_iter().filter_map(progress).collect();
-        Self { name: name.clone(), members: members.len(), partitions }
+        let last_commit_ms = stored.values().map(|stored| stored.committed_at_ms).max();
+        Self { name: name.clone(), members: members.len(), last_commit_ms, partitions }
+    }
+
+    /// Returns whether anything may be consuming for the group. Most groups of an old cluster are
+    /// not active.
+    pub(crate) fn is_active(&self, now_ms: i64) -> bool {
+        self.members > 0 || self.last_commit_ms.is_some_and(|ms| now_ms - ms < ACTIVE_MS)
     }
 
     pub(crate) fn readers(&self) -> Vec<MemberKeys> {

@@ -560,6 +560,7 @@ impl GroupCallContext<'_> {
         let spec = member_state.spec();
         let topics = self.topic_ids(member_state.owned());
         let settled = self.with_reader(term, spec, |reader| {
+            reader.polled_at_ms = Some(now_ms());
             let deliveries = &mut reader.deliveries;
             deliveries.update_topic_ids(topics);
             deliveries.retain_owned(member_state.owned());

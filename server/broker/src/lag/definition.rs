@@ -9,6 +9,8 @@ pub(crate) enum Position {
     Committed(u64),
     /// The partition is assigned to a member, and has no committed offset.
     Uncommitted(Policy, Commits),
+    /// The group has committed only in other partitions of the topic, and no member reads any.
+    Unattended,
 }
 
 /// Where a member has said that it starts in a partition without a committed offset.
@@ -66,7 +68,7 @@ impl Position {
 pub(crate) fn lag_start(position: Position, read: Option<ReadStart>) -> LagStart {
     match position {
         Position::Committed(offset) => LagStart::At(offset),
-        Position::Uncommitted(Policy::First, _) => LagStart::At(0),
+        Position::Uncommitted(Policy::First, _) | Position::Unattended => LagStart::At(0),
         // The coordinator is about to store the end of the log as the group's offset.
         Position::Uncommitted(Policy::Latest, _) => LagStart::End,
         Position::Uncommitted(Policy::Undeclared, commits) => match (commits, read) {
@@ -86,7 +88,7 @@ mod tests {
     use super::Commits::{InOtherTopicsOnly, InThisTopic, Nowhere};
     use super::LagStart::{At, End};
     use super::Policy::{First, Latest, Undeclared};
-    use super::Position::{Committed, Uncommitted};
+    use super::Position::{Committed, Unattended, Uncommitted};
     use super::ReadStart::{Assigned, Fetched};
     use super::lag_start;
 
@@ -95,6 +97,7 @@ mod tests {
         for (position, read, expected) in [
             (Committed(7), None, At(7)),
             (Committed(7), Some(Fetched(2)), At(7)),
+            (Unattended, None, At(0)),
             (Uncommitted(First, Nowhere), None, At(0)),
             (Uncommitted(First, InThisTopic), None, At(0)),
             (Uncommitted(First, InOtherTopicsOnly), None, At(0)),

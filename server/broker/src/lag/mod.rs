@@ -6,15 +6,18 @@
 //!   first_reads   the recent first requests of Kafka consumers, which show where they started
 //!   start_table   the start offsets that follow from them, on this node's disk
 //!   read_starts   collects the first requests from all brokers, and shares the start offsets
+//!   trend         whether a group works off its lag
 //! ```
 
 mod definition;
 mod first_reads;
 mod read_starts;
 mod start_table;
+mod trend;
 
 pub(crate) use definition::{Commits, LagStart, Policy, Position, ReadStart, lag_start};
 pub use first_reads::ConnectionReads;
 pub(crate) use first_reads::MemberKeys;
 pub use read_starts::ReadStarts;
 pub(crate) use read_starts::{GetFirstReads, ShareReadStarts};
+pub(crate) use trend::{Reading, Symptoms, Trend, Trends};

@@ -6,7 +6,7 @@
 use super::backlogs::{Backlogs, Wanted};
 use crate::cluster::Cluster;
 use crate::groups::{ConsumerGroups, GroupProgress};
-use crate::lag::{MemberKeys, Position, ReadStart, ReadStarts};
+use crate::lag::{MemberKeys, Position, ReadStart, ReadStarts, Reading};
 use crate::replicas::Replicas;
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -107,12 +107,17 @@ impl Lags {
 
         let mut lags = BTreeMap::new();
         let mut uncommitted = BTreeMap::new();
+        let mut readings = Vec::new();
         for (group, row, start) in rows {
             let key = (group.name.as_str(), row.at.topic.as_str());
             if let Some(backlog) = backlogs.get(row.log, start) {
                 let lag = lags.entry(key).or_insert_with(|| without_lag(group, &row.at));
                 lag.lag_records += backlog.records;
                 lag.lag_seconds = lag.lag_seconds.max(backlog.age_seconds(now_ms));
+                if group.is_active(now_ms) {
+                    let reading = Reading { at_ms: now_ms, start, records: backlog.records };
+                    readings.push((&group.name, row.log, reading));
+                }
             }
             if let (Position::Uncommitted(..), Some((start, end))) =
                 (row.position, ranges.get(&row.log))
@@ -122,6 +127,7 @@ impl Lags {
                 retained.lag_records += end.saturating_sub(*start);
             }
         }
+        groups.trends.lock().record(readings);
         let lags = largest_first(lags);
         self.history.lock().record(now_ms, &lags);
         *self.current.lock() = Arc::new(lags);

@@ -54,6 +54,8 @@ pub struct MemberReader {
     pub deliveries: Deliveries,
     /// The time at which the member's received offsets were last committed.
     pub committed: Option<Instant>,
+    /// The start of the member's last poll, in milliseconds since the Unix epoch.
+    pub polled_at_ms: Option<i64>,
 }
 
 /// Tracks whether a group needs a new target assignment.
@@ -114,7 +116,13 @@ impl Leadership {
             attempt: spec.attempt,
             deliveries: Deliveries::after(self.term, self.retired_ticket),
             committed: None,
+            polled_at_ms: None,
         })
+    }
+
+    /// Returns the state of a member with server-side delivery, if it has any in this term.
+    pub fn find_reader(&self, group: &GroupName, spec: &MemberSpec) -> Option<&MemberReader> {
+        self.readers.get(group)?.get(&spec.id).filter(|reader| reader.attempt == spec.attempt)
     }
 
     /// Returns the commands to propose and the time of the next check, for a cluster without ACLs.

@@ -12,7 +12,7 @@ use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
-use protocol::api::{GroupSummary, GroupView, LagSample, LagView};
+use protocol::api::{GroupSummary, GroupView, LagProgress, LagSample, LagView};
 use serde::Serialize;
 use server_core::error::Error;
 use server_core::security::ResourceKind;
@@ -32,6 +32,10 @@ pub(super) struct Lag {
     group: String,
     /// The total lag in records, over the partitions whose lag is known.
     lag: u64,
+    /// The highest `lag_seconds` of the partitions, or null if it is known in none.
+    lag_seconds: Option<u64>,
+    /// The worst `progress` of the partitions.
+    progress: LagProgress,
     /// The lag of each partition that the group reads or has read.
     partitions: Vec<LagView>,
     /// The open transactions that keep the group from reading on.
@@ -126,9 +130,10 @@ pub(super) async fn lag(
     principal: RequestPrincipal,
     GroupPath(group): GroupPath,
 ) -> Result<Json<Lag>, Error> {
-    let GroupView { group, lag, offsets, .. } = principal.describe_group(&state, &group).await?;
+    let GroupView { group, lag, lag_seconds, progress, offsets, .. } =
+        principal.describe_group(&state, &group).await?;
     let held_back = find_held_back(&state, &principal, &offsets).await;
-    Ok(Json(Lag { group, lag, partitions: offsets, held_back }))
+    Ok(Json(Lag { group, lag, lag_seconds, progress, partitions: offsets, held_back }))
 }
 
 /// Returns a group's lag over the last ten minutes.
