@@ -1,6 +1,6 @@
 //! Reads the logs, the groups and the queues after the program has ended.
 
-use super::history::{Content, Effect, History, Name, Position, Reader};
+use super::history::{Content, Effect, History, Name, Position, Reader, hash};
 use super::recorder::OBSERVATIONS_MAX;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -8,7 +8,7 @@ use crate::cli::size::pluralize;
 use client::api::{QueueSummary, TransactionState};
 use client::{Backoff, Client, FetchRequest, PartitionId, TopicName, TransactionQuery};
 use protocol::batch::{BatchError, RecordBatch};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -37,19 +37,24 @@ pub(super) struct TopicLog {
     /// The first retained offset of each partition.
     pub(super) starts: BTreeMap<u32, u64>,
     pub(super) is_compacted: bool,
+    /// In a compacted topic, the offset of the newest record of each key's hash, by partition.
+    pub(super) newest: HashMap<u64, BTreeMap<u32, u64>>,
     /// Whether Kafka's `acks=1` waits only for the leader.
     pub(super) has_leader_acks: bool,
 }
 
 impl TopicLog {
-    /// Returns whether compaction, retention or a trim may have removed the record at `position`,
-    /// or any record if the position is unknown.
-    pub(super) fn may_have_removed(&self, position: Option<Position>) -> bool {
-        self.is_compacted
-            || match position {
-                Some(it) => self.starts.get(&it.partition).is_some_and(|start| it.offset < *start),
-                None => self.starts.values().any(|start| *start > 0),
-            }
+    /// Adds the next record of a partition.
+    pub(super) fn add(&mut self, position: Position, key: Option<&[u8]>, value: Option<&[u8]>) {
+        self.records.insert(position, Content::of(key, value));
+        if let Some(key) = key.filter(|_| self.is_compacted) {
+            self.newest.entry(hash(key)).or_default().insert(position.partition, position.offset);
+        }
+    }
+
+    /// Returns whether retention or a trim has removed this position.
+    pub(super) fn is_trimmed(&self, position: Position) -> bool {
+        self.starts.get(&position.partition).is_some_and(|start| position.offset < *start)
     }
 
     /// Returns the offsets in a range that have a record.
@@ -207,7 +212,7 @@ fn add_records(
         for record in &batch.decode(DECOMPRESSED_BYTES_MAX)? {
             let record = record?;
             let position = Position { partition, offset: record.offset.cast_unsigned() };
-            log.records.insert(position, Content::of(record.key, record.value));
+            log.add(position, record.key, record.value);
         }
     }
     Ok(())

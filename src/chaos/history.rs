@@ -160,6 +160,9 @@ pub(super) struct Span {
 pub(super) struct SentRecord {
     pub(super) topic: Name,
     pub(super) content: Content,
+    /// A hash of the key, before any encoding by the node.
+    pub(super) key: Option<u64>,
+    pub(super) is_tombstone: bool,
     pub(super) preview: Box<str>,
     /// A hash of the idempotency key or sequence number by which Ottla recognizes a retry.
     pub(super) retry_token: Option<u64>,
@@ -298,6 +301,8 @@ impl SentRecord {
         Self {
             topic: Arc::clone(topic),
             content: Content::of(key, value),
+            key: key.map(hash),
+            is_tombstone: value.is_none(),
             preview,
             retry_token: None,
             transaction: None,

@@ -94,7 +94,10 @@ fn faults(report: &Report) -> Markup {
                     td { (escape_line(&fault.description)) }
                     td.number { (fault.affected_requests) }
                     td.number { (fault.failover_ms.map_or_default(seconds)) }
-                    td.number { (fault.resumed_after_ms.map_or_default(seconds)) }
+                    td.number {
+                        @if fault.never_resumed { "never" }
+                        (fault.resumed_after_ms.map_or_default(seconds))
+                    }
                 }
             }
         }

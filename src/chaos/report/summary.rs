@@ -27,7 +27,7 @@ pub(in crate::chaos) struct Report {
 #[derive(Debug, Serialize)]
 pub(super) struct FaultRow {
     pub(super) number: usize,
-    kind: FaultKind,
+    pub(super) kind: FaultKind,
     #[serde(rename = "at_ms", serialize_with = "as_millis")]
     pub(super) at: Duration,
     pub(super) description: String,
@@ -35,8 +35,10 @@ pub(super) struct FaultRow {
     pub(super) affected_requests: usize,
     /// The time until other nodes served the program's partitions.
     pub(super) failover_ms: Option<u64>,
-    /// The time until the program wrote and read again, if the fault interrupted it.
+    /// The time until the program wrote and read again, if the fault interrupted it and it did.
     pub(super) resumed_after_ms: Option<u64>,
+    /// Whether any work that the fault interrupted had not resumed when the program ended.
+    pub(super) never_resumed: bool,
 }
 
 impl Report {
@@ -54,6 +56,7 @@ impl Report {
             affected_requests: 0,
             failover_ms: fault.failover.map(millis),
             resumed_after_ms: None,
+            never_resumed: false,
         });
         let mut faults: Vec<FaultRow> = rows.collect();
         for cause in history.exchanges.iter().filter_map(|exchange| exchange.cause) {
@@ -64,7 +67,9 @@ impl Report {
         for interruption in interruptions(history) {
             if let Some(row) = faults.get_mut(interruption.cause) {
                 let wait = interruption.resumed.map(|at| millis(at.saturating_sub(row.at)));
-                row.resumed_after_ms = row.resumed_after_ms.max(wait);
+                row.never_resumed |= wait.is_none();
+                row.resumed_after_ms =
+                    row.resumed_after_ms.max(wait).filter(|_| !row.never_resumed);
             }
         }
         let (output, check_output) = Default::default();
@@ -92,7 +97,7 @@ impl Report {
             sentences.push(format!("Ottla kept all {records}."));
         } else if removed > 0 && kept + removed == acknowledged {
             sentences.push(format!(
-                "Ottla kept {} of {records}. The rest were subject to compaction or trims.",
+                "Ottla kept {} of {records}. The rest were replaced by later records of their keys, or trimmed.",
                 Count(kept)
             ));
         } else if acknowledged > 0 {
@@ -111,7 +116,11 @@ impl Report {
     }
 }
 
+/// Formats a duration. A short one is in milliseconds, so that it is not rounded to nothing.
 pub(super) fn seconds(millis: u64) -> String {
+    if millis < 100 {
+        return format!("{} ms", millis.max(1));
+    }
     format!("{:.1} s", Duration::from_millis(millis).as_secs_f64())
 }
 

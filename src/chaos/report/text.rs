@@ -3,6 +3,7 @@
 use super::summary::Report;
 use crate::chaos::verdict::{Conclusion, Finding, FindingKind};
 use server_core::security::terminal::escape_line;
+use std::collections::BTreeSet;
 
 /// The number of lines, and of characters in each, that are shown from the end of an output.
 const OUTPUT_LINES: usize = 8;
@@ -32,9 +33,14 @@ pub(in crate::chaos) fn render(report: &Report) -> String {
 
 fn details(report: &Report, finding: &Finding) -> Vec<String> {
     let mut lines = Vec::new();
-    if let Some(first) = finding.examples.first() {
-        lines.push(format!("  Example: {}", first.text));
-        lines.extend(report.cause(first.fault).map(|cause| format!("  Cause:   {cause}")));
+    // The other forms of the report have an example for each fault, and this one for each kind.
+    let mut kinds = BTreeSet::new();
+    for example in &finding.examples {
+        let fault = example.fault.and_then(|number| report.faults.get(number - 1));
+        if kinds.insert(fault.map(|fault| fault.kind)) {
+            lines.push(format!("  Example: {}", example.text));
+            lines.extend(report.cause(example.fault).map(|cause| format!("  Cause:   {cause}")));
+        }
     }
     lines.push(format!("  Remedy:  {}", finding.remedy));
     if finding.kind == FindingKind::Exited {

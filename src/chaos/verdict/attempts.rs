@@ -16,6 +16,8 @@ type TransactionEnds<'a> = HashMap<ProducerEpoch, Vec<(&'a Exchange, bool)>>;
 pub(super) struct Sent<'a> {
     pub(super) exchange: &'a Exchange,
     pub(super) record: &'a SentRecord,
+    /// The place of the record in its request.
+    pub(super) index: usize,
     pub(super) attempt: Attempt,
     pub(super) cause: Option<FaultId>,
 }
@@ -40,6 +42,7 @@ pub(super) fn by_topic(history: &History) -> BTreeMap<&Name, Vec<Sent<'_>>> {
             topics.entry(&record.topic).or_default().push(Sent {
                 exchange,
                 record,
+                index,
                 attempt,
                 cause,
             });
@@ -80,6 +83,19 @@ fn status(
 impl Sent<'_> {
     pub(super) fn position(&self) -> Option<Position> {
         if let Outcome::Appended(position) = self.record.outcome { position } else { None }
+    }
+
+    /// Returns whether this record is certainly stored before the other, if both are.
+    pub(super) fn precedes(&self, other: &Sent<'_>) -> bool {
+        match (self.position(), other.position()) {
+            (Some(own), Some(theirs)) if own.partition == theirs.partition => own < theirs,
+            _ if self.attempt.request == other.attempt.request => self.index < other.index,
+            // A request without a response may still be stored after it has ended.
+            _ => {
+                self.attempt.status == Status::Acknowledged
+                    && self.exchange.ended <= other.exchange.sent
+            }
+        }
     }
 
     pub(super) fn is_kafka(&self) -> bool {

@@ -5,7 +5,7 @@ use crate::cli::size::pluralize;
 use clap::ValueEnum;
 use serde::Serialize;
 
-/// The maximum number of examples of one finding.
+/// The number of examples of one finding beyond which only a new cause adds one.
 const EXAMPLES_MAX: usize = 20;
 
 /// The results of all checks.
@@ -15,7 +15,7 @@ pub(in crate::chaos) struct Verdict {
     pub(in crate::chaos) acknowledged: u64,
     /// The acknowledged records that the final logs contain.
     pub(in crate::chaos) kept: u64,
-    /// The acknowledged records that compaction, retention or a trim may have removed.
+    /// The acknowledged records that a later record of their key, retention or a trim has removed.
     pub(in crate::chaos) removed: u64,
     /// The records that reached the program, counted once per group or queue.
     pub(in crate::chaos) delivered: u64,
@@ -130,7 +130,8 @@ impl Verdict {
         };
         finding.count += count;
         finding.summary = kind.summary(finding.count);
-        if finding.examples.len() < EXAMPLES_MAX {
+        let is_new_cause = || finding.examples.iter().all(|it| it.fault != example.fault);
+        if finding.examples.len() < EXAMPLES_MAX || is_new_cause() {
             finding.examples.push(example);
         }
     }

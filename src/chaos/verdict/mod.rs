@@ -9,6 +9,7 @@ pub(super) mod mistakes;
 mod producer;
 mod progress;
 mod reads;
+mod removal;
 #[cfg(test)]
 mod tests;
 mod writes;

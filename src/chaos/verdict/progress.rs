@@ -74,14 +74,15 @@ pub(in crate::chaos) fn interruptions(history: &History) -> Vec<Interruption> {
             let is_long_poll = exchange.operation.kind == OperationKind::Read
                 && exchange.operation.error.is_none()
                 && exchange.sent + LONG_POLL_MIN <= exchange.ended;
-            if (is_long_poll || !has_failed)
+            // A request that was already under way is no reaction to the failure. If it is a long
+            // poll, the reader was never away.
+            let is_later = open.get(&activity).is_some_and(|it| exchange.sent >= it.failed);
+            if (is_long_poll || (is_later && !has_failed))
                 && let Some(interruption) = open.remove(&activity)
+                && is_later
             {
                 let resumed = if is_long_poll { exchange.sent } else { exchange.ended };
-                all.push(Interruption {
-                    resumed: Some(resumed.max(interruption.failed)),
-                    ..interruption
-                });
+                all.push(Interruption { resumed: Some(resumed), ..interruption });
             }
             if has_failed && let Some(cause) = exchange.cause {
                 let entry = open.entry(activity.clone());

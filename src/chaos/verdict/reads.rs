@@ -6,7 +6,7 @@
 use super::finding::Verdict;
 use super::mistakes::{self, Mistake};
 use crate::chaos::final_state::{FinalState, TopicLog};
-use crate::chaos::history::{Effect, End, FaultId, History, Name, Reader};
+use crate::chaos::history::{Effect, End, FaultId, History, Name, Position, Reader, Span};
 use crate::cli::size::{Count, pluralize};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,7 +70,38 @@ pub(super) fn check(history: &History, state: &FinalState, verdict: &mut Verdict
             report(key, &read.holes(log, *partition), read, mistakes::RESUMED_TOO_LATE, verdict);
         }
     }
+    check_trimmed_losses(history, state, verdict);
     add_counts(&deliveries, state, verdict);
+}
+
+/// Finds the dropped responses that were never repeated, and whose records are trimmed. The other
+/// checks see only the records of the final log, so they cannot tell whether those were skipped.
+fn check_trimmed_losses(history: &History, state: &FinalState, verdict: &mut Verdict) {
+    let spans = |is_dropped: bool| {
+        let reads = history.exchanges.iter().filter(move |it| {
+            matches!(it.end, End::Dropped(_)) == is_dropped
+                && matches!(it.operation.reader, Reader::Unnamed | Reader::Group(_))
+        });
+        reads
+            .map(|it| &it.operation)
+            .flat_map(|it| it.deliveries.iter().map(|span| (&it.reader, span)))
+    };
+    let mut topics = BTreeSet::new();
+    for (reader, Span { topic, partition, offsets }) in spans(true) {
+        let first = Position { partition: *partition, offset: offsets.start };
+        let repeats = |(other, span): (&Reader, &Span)| {
+            (other, &span.topic, span.partition) == (reader, topic, first.partition)
+                && span.offsets.contains(&first.offset)
+        };
+        if state.topics.get(topic).is_some_and(|log| log.is_trimmed(first))
+            && !spans(false).any(repeats)
+        {
+            topics.insert(topic);
+        }
+    }
+    verdict.unchecked.extend(topics.into_iter().map(|topic| {
+        format!("Records of {topic} were trimmed after a lost response, which hides skipped ones.")
+    }));
 }
 
 /// Returns the deliveries to each reader, unless there are too many.
@@ -174,7 +205,11 @@ fn report(
 ) {
     let (reader, topic, partition) = key;
     let arrived = |offset: &u64| read.received.contains_key(offset);
-    for run in skipped.chunk_by(|a, b| a + 1 == *b && arrived(a) == arrived(b)) {
+    let causes_differ =
+        |a, b| read.dropped.get(&a).zip(read.dropped.get(&b)).is_some_and(|(a, b)| a != b);
+    for run in
+        skipped.chunk_by(|a, b| a + 1 == *b && arrived(a) == arrived(b) && !causes_differ(*a, *b))
+    {
         let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
         let offsets = if first == last {
             format!("offset {first}")

@@ -4,7 +4,7 @@ use super::*;
 use crate::chaos::final_state::TopicLog;
 use crate::chaos::history::{
     Content, Effect, End, Endpoint, Exchange, Fault, FaultKind, Operation, OperationKind, Outcome,
-    Position, Reader, Refusal, SentRecord,
+    Position, Reader, Refusal, SentRecord, hash,
 };
 use FindingKind::{
     Duplicates, FalseConflict, GaveUp, Lost, NotDeduplicated, OneAddress, RetryRefused, Skipped,
@@ -315,4 +315,105 @@ fn giving_up_during_an_unplanned_long_outage_is_inconclusive() {
         excuse_overload(&history, Duration::from_secs(4), &mut verdict);
         assert_eq!(verdict.conclusion(), conclusion);
     }
+}
+
+/// Returns the key and the value of `k=v`, or of the tombstone `k`.
+fn key_and_value(text: &str) -> (Option<&[u8]>, Option<&[u8]>) {
+    let (key, value) = text.split_once('=').map_or((text, None), |(key, it)| (key, Some(it)));
+    (Some(key.as_bytes()), value.map(str::as_bytes))
+}
+
+/// Judges acknowledged writes against a compacted log, in which `-` is an offset without a record.
+fn judge_compacted(written: &str, stored: &str, change: fn(&mut SentRecord)) -> Conclusion {
+    let exchanges = (0..).zip(written.split(' ')).map(|(offset, text)| {
+        let (key, value) = key_and_value(text);
+        let outcome = Outcome::Appended(Some(at(offset)));
+        let record = SentRecord { outcome, ..SentRecord::new(&"t".into(), key, value) };
+        let time = Duration::from_secs(offset);
+        let write = write(0, offset).with(|it| *it = record).with(change);
+        Exchange { sent: time, ended: time, ..write }
+    });
+    let mut log = TopicLog { is_compacted: true, ..TopicLog::default() };
+    for (offset, text) in (0..).zip(stored.split(' ')).filter(|(_, text)| *text != "-") {
+        let (key, value) = key_and_value(text);
+        log.add(at(offset), key, value);
+    }
+    let history =
+        History { exchanges: exchanges.collect(), faults: vec![kill(1)], ..History::default() };
+    let state = FinalState { topics: [("t".into(), log)].into(), ..FinalState::default() };
+    let ending = Ending { at: Duration::from_secs(9), code: Some(0), was_stopped: true };
+    judge(&history, &state, ending, Duration::from_secs(5)).conclusion()
+}
+
+#[test]
+fn a_missing_record_of_a_compacted_topic_needs_a_later_one_with_its_key() {
+    let without_acks = |it: &mut SentRecord| {
+        (it.acks, it.outcome) = (Acks::None, Outcome::Appended(None));
+    };
+    for (written, stored, passes) in [
+        ("a=1 a=2", "- a=2", true),
+        ("a=1 a=2 a=1", "- - a=1", true),
+        ("a=1 a", "- a", true),
+        ("a=1 a b=1", "- - b=1", true),
+        ("a=1 b=1", "- b=1", false),
+        ("a=1 a=2", "a=1 -", false),
+        ("a=1 a=2", "- -", false),
+        ("a=1 a", "a=1 -", false),
+        ("a a=1", "- -", false),
+    ] {
+        let expected = |failure| if passes { Conclusion::Passed } else { failure };
+        let case = format!("{written} stored as {stored}");
+        let acknowledged = judge_compacted(written, stored, |_| {});
+        assert_eq!(acknowledged, expected(Conclusion::OttlaFailed), "{case}");
+        let unacknowledged = judge_compacted(written, stored, without_acks);
+        assert_eq!(unacknowledged, expected(Conclusion::ProgramFailed), "{case}");
+    }
+}
+
+#[test]
+fn a_record_whose_fate_the_log_cannot_show_prevents_a_pass() {
+    let encode = |it: &mut SentRecord| it.content = Content::Unencoded(hash(it.content));
+    assert_eq!(judge_compacted("a=1 a=2", "- x=y", encode), Conclusion::Passed);
+    assert_eq!(judge_compacted("a=1 b=1", "- x=y", encode), Conclusion::Inconclusive);
+    expect([write(b'a', 0).with(encode), write(b'b', 0).with(encode)], "x", &[(Lost, 1)]);
+
+    let unplaced = write(b'a', 0).with(|it| it.outcome = Outcome::Appended(None));
+    for (exchanges, conclusion) in [
+        (vec![write(b'a', 0)], Conclusion::Passed),
+        (vec![unplaced], Conclusion::Inconclusive),
+        (vec![poll(0..1).dropped(), poll(0..2), commit(2)], Conclusion::Passed),
+        (vec![poll(0..1).dropped(), poll(1..2), commit(2)], Conclusion::Inconclusive),
+    ] {
+        assert_eq!(verdict(exchanges.clone(), "~b").conclusion(), conclusion, "{exchanges:?}");
+    }
+}
+
+#[test]
+fn the_examples_of_a_finding_show_every_cause() {
+    let mut verdict = Verdict::default();
+    for cause in [[0; 50].as_slice(), &[1, 1, 2]].concat() {
+        verdict.report(mistakes::NO_HTTP_RETRY, 1, String::new(), Some(cause));
+    }
+    let mut causes: Vec<_> = verdict.findings[0].examples.iter().map(|it| it.fault).collect();
+    assert!(causes.len() < 50);
+    causes.dedup();
+    assert_eq!(causes, [Some(1), Some(2), Some(3)]);
+}
+
+#[test]
+fn only_a_request_after_a_failure_resumes_the_program() {
+    let during = |sent, ended, exchange| Exchange {
+        sent: Duration::from_secs(sent),
+        ended: Duration::from_secs(ended),
+        ..exchange
+    };
+    let resumed = |later: Vec<Exchange>| -> Vec<_> {
+        let exchanges = [vec![during(1, 2, fetch(0..1).dropped())], later].concat();
+        let history = History { exchanges, ..History::default() };
+        interruptions(&history).iter().map(|it| it.resumed.map(|at| at.as_secs())).collect()
+    };
+    let concurrent = || during(1, 2, fetch(0..0));
+    assert_eq!(resumed(vec![concurrent(), during(4, 5, fetch(0..1))]), [Some(5)]);
+    assert_eq!(resumed(vec![concurrent()]), [None]);
+    assert_eq!(resumed(vec![during(1, 30, fetch(0..0))]), [], "a long poll went on");
 }

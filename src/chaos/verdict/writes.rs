@@ -5,6 +5,7 @@ use super::fate::{self, Attempt, Fate, Status};
 use super::finding::Verdict;
 use super::mistakes::{self, Mistake};
 use super::producer::Producer;
+use super::removal::{Removal, Removals};
 use crate::chaos::final_state::{FinalState, TopicLog};
 use crate::chaos::history::{Content, FaultId, History, Name, Outcome, Position, clock};
 use crate::cli::size::pluralize;
@@ -19,6 +20,9 @@ struct TopicCheck<'a> {
     log: &'a TopicLog,
     /// The places of all copies of each record, except those that a feed wrote.
     places: HashMap<Content, Vec<Position>>,
+    removals: Removals<'a>,
+    /// The last content that was acknowledged at each position, among those that the node encodes.
+    encoded: HashMap<Position, (usize, Content)>,
     /// The retry tokens that the program used for different records.
     reused_tokens: HashSet<u64>,
     /// Whether the program repeats any record without a fault.
@@ -65,7 +69,7 @@ impl<'a> TopicCheck<'a> {
         producer: &'a Producer,
         topic: &'a Name,
         log: &'a TopicLog,
-        sent: &[Sent<'_>],
+        sent: &'a [Sent<'a>],
     ) -> Self {
         let mut places = HashMap::<_, Vec<_>>::new();
         for (position, content) in &log.records {
@@ -82,7 +86,17 @@ impl<'a> TopicCheck<'a> {
                 reused_tokens.insert(token);
             }
         }
+        let mut encoded = HashMap::new();
+        for it in sent.iter().filter(|it| matches!(it.record.content, Content::Unencoded(_))) {
+            if let Some(position) = it.position() {
+                let claim = (it.attempt.request, it.record.content);
+                let last = encoded.entry(position).or_insert(claim);
+                *last = claim.max(*last);
+            }
+        }
         Self {
+            removals: Removals::new(log, sent),
+            encoded,
             producer,
             topic,
             log,
@@ -106,7 +120,10 @@ impl<'a> TopicCheck<'a> {
             let found = sent.position().and_then(|position| self.log.records.get(&position));
             let is_kept = match (sent.position(), content) {
                 (Some(_), Content::Stored(_)) => found == Some(&content),
-                (Some(_), Content::Unencoded(_)) => found.is_some(),
+                // After a loss, a later record is acknowledged at the same position.
+                (Some(position), Content::Unencoded(_)) => {
+                    found.is_some() && self.encoded.get(&position).is_some_and(|it| it.1 == content)
+                }
                 (None, Content::Stored(_)) => {
                     self.places.get(&content).map_or(0, Vec::len) >= seen.len()
                 }
@@ -117,8 +134,14 @@ impl<'a> TopicCheck<'a> {
             };
             if is_kept {
                 verdict.kept += 1;
-            } else if found.is_none() && self.log.may_have_removed(sent.position()) {
+                continue;
+            }
+            let removal =
+                if found.is_none() { self.removals.judge(sent) } else { Removal::Impossible };
+            if removal == Removal::Explained {
                 verdict.removed += 1;
+            } else if removal == Removal::Unknown {
+                count(&mut self.unchecked, "missing, and either lost or removed on purpose.");
             } else {
                 let mistake = if !sent.waits_for_quorum(self.log) {
                     mistakes::WEAK_ACKS
@@ -251,17 +274,17 @@ impl<'a> TopicCheck<'a> {
         let removed = attempts
             .iter()
             .filter(|sent| sent.record.transaction.is_none())
+            .filter(|sent| self.removals.judge(sent) != Removal::Impossible)
             .filter_map(Sent::position)
-            .filter(|it| {
-                self.log.may_have_removed(Some(*it)) && !self.log.records.contains_key(it)
-            });
+            .filter(|it| !self.log.records.contains_key(it));
         present.copied().chain(removed).collect()
     }
 
     /// Returns whether an attempt may have stored a copy that `copies` cannot find.
     fn may_have_hidden_copy(&self, attempts: &[Sent<'_>]) -> bool {
         attempts.iter().filter(|sent| sent.attempt.status == Status::Uncertain).any(|sent| {
-            self.log.may_have_removed(None) || matches!(sent.record.content, Content::Unencoded(_))
+            self.removals.judge(sent) != Removal::Impossible
+                || matches!(sent.record.content, Content::Unencoded(_))
         })
     }
 
