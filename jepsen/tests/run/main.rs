@@ -73,6 +73,7 @@ fn main() -> ExitCode {
         dropped_environment_releases_all_resources [Packets Volumes]
         syscall_fails_until_the_injector_detaches [Tampering]
         kills_and_partitions_on_loopback_lose_no_records []
+        the_command_of_the_readmes_kills_leaders_and_writes_a_report []
         retrying_idempotent_producers_append_exactly_once []
         group_members_poll_and_commit_despite_coordinator_kills []
         compaction_keeps_the_latest_records_despite_leader_kills []
@@ -143,6 +144,23 @@ fn kills_and_partitions_on_loopback_lose_no_records() {
     assert!(summary["faults"]["isolate-leader"]["effect"]["packets_dropped"].as_u64() > Some(0));
     assert!(!dir.path().join("nodes").exists(), "the node data must be removed");
     assert_eq!(server_processes(dir.path().to_str().unwrap()), Vec::<String>::new());
+}
+
+/// The command runs as printed, except that the binaries are already built.
+fn the_command_of_the_readmes_kills_leaders_and_writes_a_report() {
+    let readmes = [include_str!("../../../README.md"), include_str!("../../README.md")];
+    let [arguments, repeated] = readmes.map(|page| {
+        let (_, rest) = page.split_once("cargo run --profile checked -p jepsen -- ").unwrap();
+        rest.split(['#', '\n']).next().unwrap().split_whitespace().collect::<Vec<_>>()
+    });
+    assert_eq!(arguments, repeated);
+    let dir = tempfile::tempdir().unwrap();
+    let output = command(dir.path(), &arguments).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let summary = fs::read_to_string(dir.path().join("summary.json")).unwrap();
+    let summary: Value = serde_json::from_str(&summary).unwrap();
+    assert!(summary["faults"]["kill-leader"]["effect"]["processes_killed"].as_u64() > Some(0));
+    assert!(dir.path().join("report.html").exists());
 }
 
 fn retrying_idempotent_producers_append_exactly_once() {

@@ -52,7 +52,6 @@ fn every_documented_command_parses() {
 /// Groups of pages whose commands run as one script, in this order, each with a text that the
 /// output must contain.
 const SCRIPTS: &[(&[&str], &str)] = &[
-    (&["README.md"], r#"\"count\":2"#),
     (&["docs/develop/http.md"], "retry: 1000"),
     (&["docs/develop/keys.md"], r#""error_code":41202"#),
     (&["docs/develop/http-consumers.md"], r#""lag":"#),
@@ -187,6 +186,19 @@ fn the_examples_work() {
         let output =
             run_script(&script(pages), setup, &replacements, &[("OTTLA_SERVER", &demo.servers)]);
         assert!(output.contains(expected), "{pages:?}: {expected}: {output}");
+    }
+}
+
+/// `jepsen/tests/run` runs the README's command for the harness, whose binary it has.
+#[test]
+fn the_readme_examples_work() {
+    let demo = Demo::start();
+    let http = |node: usize| demo.nodes[node]["http"].as_str().unwrap();
+    let replacements = [("localhost:8080", http(0)), ("localhost:9080", http(1))];
+    let commands = script(&["README.md"]);
+    let output = run_script(&commands, "", &replacements, &[("OTTLA_SERVER", &demo.servers)]);
+    for expected in [r#"\"count\":2"#, "killed node", "Passed: no mistake was found."] {
+        assert!(output.contains(expected), "{expected}: {output}");
     }
 }
 

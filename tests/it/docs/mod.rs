@@ -32,9 +32,12 @@ fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
     paths
 }
 
-/// Returns the path and text of the README and of every page of the manual.
+/// Returns the path and text of the READMEs and of every page of the manual.
 fn pages() -> Vec<(String, String)> {
     let manual = files(&root().join("docs"), "md");
     let manual = manual.iter().map(|path| path.strip_prefix(root()).unwrap().to_str().unwrap());
-    manual.chain(["README.md"]).map(|path| (path.to_owned(), read(path))).collect()
+    manual
+        .chain(["README.md", "jepsen/README.md"])
+        .map(|path| (path.to_owned(), read(path)))
+        .collect()
 }
