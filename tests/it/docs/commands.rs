@@ -52,6 +52,7 @@ fn every_documented_command_parses() {
 /// Groups of pages whose commands run as one script, in this order, each with a text that the
 /// output must contain.
 const SCRIPTS: &[(&[&str], &str)] = &[
+    (&["README.md"], r#"\"count\":2"#),
     (&["docs/develop/http.md"], "retry: 1000"),
     (&["docs/develop/keys.md"], r#""error_code":41202"#),
     (&["docs/develop/http-consumers.md"], r#""lag":"#),
@@ -183,15 +184,18 @@ fn the_examples_work() {
     for (pages, expected) in SCRIPTS {
         let setup =
             "ottla topic create users --if-not-exists; ottla topic create copy --if-not-exists";
+        let mut commands = script(pages);
+        // Later pages need all nodes, so the README's faults have a test of their own.
+        commands.retain(|it| !it.starts_with("ottla demo kill") && it != "ottla chaos");
         let output =
-            run_script(&script(pages), setup, &replacements, &[("OTTLA_SERVER", &demo.servers)]);
+            run_script(&commands, setup, &replacements, &[("OTTLA_SERVER", &demo.servers)]);
         assert!(output.contains(expected), "{pages:?}: {expected}: {output}");
     }
 }
 
 /// `jepsen/tests/run` runs the README's command for the harness, whose binary it has.
 #[test]
-fn the_readme_examples_work() {
+fn the_faults_of_the_readme_work() {
     let demo = Demo::start();
     let http = |node: usize| demo.nodes[node]["http"].as_str().unwrap();
     let replacements = [("localhost:8080", http(0)), ("localhost:9080", http(1))];
