@@ -11,10 +11,28 @@ import { chromium } from 'playwright-core';
 export const PATIENCE = 120_000;
 const TYPES = { js: 'text/javascript', css: 'text/css', svg: 'image/svg+xml' };
 
-const names = ['chromium', 'chromium-browser', 'google-chrome', 'chrome'];
+/** The browser under test: `chromium` or `firefox`. */
+const BROWSER = process.env.CONSOLE_BROWSER ?? 'chromium';
+export const isFirefox = BROWSER === 'firefox';
 
-function browserPath() {
-    if (process.env.CHROMIUM) return process.env.CHROMIUM;
+const FIREFOX_PREFERENCES = {
+    // These services would connect to other hosts. Playwright turns off the others.
+    'browser.region.network.url': '',
+    'dom.push.connection.enabled': false,
+    'extensions.systemAddon.update.enabled': false,
+    'network.captive-portal-service.enabled': false,
+    'network.trr.mode': 5,
+    'services.settings.server': 'data:,#remote-settings-dummy/v1',
+    // Playwright would keep a tab in the background visible.
+    'layout.testing.top-level-always-active': false,
+    // Firefox has no clipboard permissions to grant.
+    'dom.events.testing.asyncClipboard': true,
+};
+
+/** Returns the path in an environment variable, or else that of the first program that is installed.
+ * @param {string} variable @param {string[]} names */
+function browserPath(variable, names) {
+    if (process.env[variable]) return process.env[variable];
     for (const name of names) {
         try {
             return execFileSync('sh', ['-c', `command -v ${name}`], { encoding: 'utf8' }).trim();
@@ -22,7 +40,27 @@ function browserPath() {
             // The next one.
         }
     }
-    throw new Error(`no ${names.join(', ')} on the PATH; CHROMIUM names another one`);
+    throw new Error(`no ${names.join(', ')} on the PATH; ${variable} names another one`);
+}
+
+async function launch() {
+    if (isFirefox) {
+        // Later versions of Playwright need `emulation.setMediaFeaturesOverride` of WebDriver BiDi, which Firefox ESR 153 lacks.
+        const { firefox } = await import('playwright-for-firefox');
+        return firefox.launch({
+            channel: 'moz-firefox',
+            executablePath: browserPath('FIREFOX', ['firefox-esr', 'firefox']),
+            firefoxUserPrefs: FIREFOX_PREFERENCES,
+            // A release build ignores `services.settings.server` without this variable.
+            env: { ...process.env, MOZ_REMOTE_SETTINGS_DEVTOOLS: '1' },
+        });
+    }
+    if (BROWSER !== 'chromium') throw new Error(`CONSOLE_BROWSER is ${BROWSER}, but must be chromium or firefox`);
+    const args = ['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking'];
+    return chromium.launch({
+        executablePath: browserPath('CHROMIUM', ['chromium', 'chromium-browser', 'google-chrome', 'chrome']),
+        args: [...args, '--disable-component-update', '--disable-sync'],
+    });
 }
 
 /** Starts three nodes; `nodes` has their addresses and processes.
@@ -63,14 +101,12 @@ export async function api(url, method = 'GET', body) {
 /** Opens a browser. `errors` collects what must not happen; `expected` are parts of messages that may.
  * @param {string | undefined} sources a folder whose files stand in for those of the binary, while one works on them */
 export async function browse(sources) {
-    const args = ['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking'];
-    const browser = await chromium.launch({
-        executablePath: browserPath(),
-        args: [...args, '--disable-component-update', '--disable-sync'],
-    });
+    const browser = await launch();
     const errors = [];
-    const open = async (options) => {
-        const context = await browser.newContext({ viewport: { width: 1280, height: 860 }, ...options });
+    const open = async (options = {}) => {
+        const context = await browser.newContext({ viewport: { width: 1280, height: 860 }, ...options, ...(isFirefox && { permissions: [] }) });
+        // Firefox cannot emulate a colour scheme, so the console's own setting selects it.
+        if (isFirefox && options.colorScheme) await context.addInitScript(`localStorage.setItem('ottla-theme', '${options.colorScheme}')`);
         const page = await context.newPage();
         page.setDefaultTimeout(PATIENCE);
         page.on('pageerror', (error) => errors.push(`${page.url()}: ${error.stack}`));

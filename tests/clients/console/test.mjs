@@ -1,9 +1,10 @@
 // The console in a real browser, over a real cluster of three nodes, one of which is killed meanwhile.
 //
-//   node test.mjs OTTLA [--pictures FOLDER] [--sources FOLDER] [--suite console-failover]
+//   node test.mjs OTTLA [--pictures FOLDER] [--sources FOLDER] [--suite console-failover] [--only NAME]…
 //
 // `--pictures` writes a picture of each page, light and dark. `--sources` takes the pages from a folder instead of the binary.
-// `console-failover` runs only the slower tests of a failing node.
+// `console-failover` runs only the slower tests of a failing node, and `--only` one of `INDEPENDENT`.
+// CONSOLE_BROWSER=firefox selects Firefox instead of Chromium.
 
 import { mkdirSync, readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
@@ -32,7 +33,7 @@ import { renewedVerdicts, whatIf } from './what-if.mjs';
 
 const { values, positionals } = parseArgs({
     allowPositionals: true,
-    options: { pictures: { type: 'string' }, sources: { type: 'string' }, suite: { type: 'string' } },
+    options: { pictures: { type: 'string' }, sources: { type: 'string' }, suite: { type: 'string' }, only: { type: 'string', multiple: true } },
 });
 const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 
@@ -58,6 +59,23 @@ const PAGES = [
     ['api?filter=topics', 'openapi.json', 'api'],
 ];
 
+/** The tests that start their own nodes. */
+const INDEPENDENT = {
+    fullDisk,
+    unreplicatedPartitions,
+    timeline,
+    decodedRecords,
+    recordList,
+    keyLookup,
+    subjects,
+    schemaChanges,
+    queues,
+    scheduledJobs,
+    guardedChanges,
+    transactions,
+    layout,
+};
+
 const failures = [];
 const check = (is, what) => {
     if (!is) failures.push(what);
@@ -67,9 +85,22 @@ if (values.suite === 'console-failover') {
     await failover(positionals[0], accessible);
     finish();
 }
-const nodes = await cluster(positionals[0]);
 const browser = await browse(values.sources);
 try {
+    if (!values.only) {
+        const nodes = await cluster(positionals[0]);
+        await failingCluster(nodes).finally(nodes.stop);
+    }
+    for (const name of values.only ?? Object.keys(INDEPENDENT)) await INDEPENDENT[name](browser, positionals[0], accessible, values.pictures);
+} finally {
+    await browser.close();
+}
+if (!values.only) await login();
+failures.push(...browser.errors);
+finish();
+
+/** Uses every page of one cluster, which loses a broker and then its quorum. */
+async function failingCluster(nodes) {
     const [first, ...others] = nodes.nodes;
     const base = `http://${first.http}`;
     await renderer(browser, base);
@@ -103,26 +134,8 @@ try {
     await failedBroker(browser, base, others[0].id);
     await allPages(base, 'dark');
     await lostQuorum(page, base, others[1].pid);
-    await fullDisk(browser, positionals[0]);
-    await unreplicatedPartitions(browser, positionals[0]);
-    await timeline(browser, positionals[0], accessible, values.pictures);
-    await decodedRecords(browser, positionals[0]);
-    await recordList(browser, positionals[0], accessible);
-    await keyLookup(browser, positionals[0], accessible);
-    await subjects(browser, positionals[0], accessible);
-    await schemaChanges(browser, positionals[0], accessible);
-    await queues(browser, positionals[0], accessible);
-    await scheduledJobs(browser, positionals[0], accessible);
-    await guardedChanges(browser, positionals[0], accessible);
-    await transactions(browser, positionals[0], accessible);
-    await layout(browser, positionals[0], accessible);
-} finally {
-    await browser.close();
-    await nodes.stop();
+    await page.context().close();
 }
-await login();
-failures.push(...browser.errors);
-finish();
 
 function finish() {
     for (const failure of failures) console.error(`console: ${failure}`);
