@@ -83,6 +83,13 @@ const lost = (method) => (error) => {
  * @param {unknown} error @returns {boolean} */
 export const isTransient = (error) => error instanceof NoResponse || (error instanceof ApiError && error.status >= 502);
 
+/** Returns whether a request that failed may have made its change nevertheless.
+ * @param {unknown} error @returns {boolean} */
+export const isOutcomeUnknown = (error) => error instanceof NoResponse || (error instanceof ApiError && error.status >= 500);
+
+/** Returns a new value for the `Idempotency-Key` header. `randomUUID` is missing on pages that are served over plain HTTP. */
+export const newIdempotencyKey = () => crypto.getRandomValues(new Uint32Array(4)).join('-');
+
 /** Repeats a read whose connection fails, since a proxy may have switched to another node.
  * @template T @param {() => Promise<T>} read @param {AbortSignal} [signal] @returns {Promise<T>} */
 export async function retrying(read, signal) {

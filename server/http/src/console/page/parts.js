@@ -1,6 +1,7 @@
 // @ts-check
 /** What several pages are made of. */
 
+import { isOutcomeUnknown } from './api.js';
 import { html, useEffect, useId, useRef, useState } from './html.js';
 import { href } from './route.js';
 
@@ -53,26 +54,45 @@ export function Dialog({ title, close, children }) {
     </dialog>`;
 }
 
+/** Ignores the second click of a double click, which can come after the first has had its effect.
+ * @param {() => void} [click] @returns {(event: MouseEvent) => void} */
+const onSingleClick = (click) => (event) => (event.detail > 1 ? event.preventDefault() : click?.());
+
 /** A dialog whose button does something; what goes wrong is told in it. It closes once that is done, unless there is
  * something to say about it: if `run` returns a text, even an empty one, it stays open.
+ *
+ * A submission happens once. The button is disabled while `run` is busy, and after `run` has reported a success with a text that
+ * is not empty. It is enabled again when `input` changes, or by the button that `again` labels.
  * @param {{ title: string, action: string, run: () => Promise<string | void>, close: () => void, danger?: boolean,
- *     name?: string, dismiss?: string, disabled?: boolean, children?: Child }} props
+ *     name?: string, dismiss?: string, disabled?: boolean, input?: string, again?: string, children?: Child }} props
  *     With a `name` the button waits until that has been typed. `dismiss` labels the button that closes the dialog. */
-export function Action({ title, action, run, close, danger = false, name, dismiss = 'Cancel', disabled = false, children }) {
-    const [state, setState] = useState({ busy: false, error: /** @type {Error | null} */ (null), said: '' });
+export function Action({ title, action, run, close, danger = false, name, dismiss = 'Cancel', disabled = false, input, again, children }) {
+    const [state, setState] = useState({ busy: false, error: /** @type {Error | null} */ (null), said: '', input });
+    const [hasUnknownOutcome, setUnknownOutcome] = useState(false);
     const [typed, setTyped] = useState('');
+    // State reaches the button only with the next render, which a second event can precede.
+    const isRunning = useRef(false);
+    const isDone = state.said !== '' && state.input === input;
+    const waits = state.busy || isDone || disabled || (name !== undefined && typed !== name);
     const submit = async (/** @type {Event} */ event) => {
         event.preventDefault();
-        setState({ busy: true, error: null, said: '' });
+        if (waits || isRunning.current) return;
+        isRunning.current = true;
+        setState({ busy: true, error: null, said: '', input });
         try {
             const said = await run();
             if (typeof said !== 'string') return close();
-            setState({ busy: false, error: null, said });
+            if (said !== '') setUnknownOutcome(false);
+            setState({ busy: false, error: null, said, input });
         } catch (error) {
-            setState({ busy: false, error: /** @type {Error} */ (error), said: '' });
+            if (isOutcomeUnknown(error)) setUnknownOutcome(true);
+            setState({ busy: false, error: /** @type {Error} */ (error), said: '', input });
+        } finally {
+            isRunning.current = false;
         }
     };
-    const waits = state.busy || disabled || (name !== undefined && typed !== name);
+    // A retry can be refused only because the first attempt succeeded.
+    const mayBeDone = hasUnknownOutcome && !state.busy && !isOutcomeUnknown(state.error);
     return html`<${Dialog} title=${title} close=${close}>
         <form onSubmit=${submit}>
             ${children}
@@ -82,10 +102,12 @@ export function Action({ title, action, run, close, danger = false, name, dismis
                 <input value=${typed} onInput=${(/** @type {any} */ event) => setTyped(event.target.value)} autocomplete="off" /></label>`
             }
             <${Failure} error=${state.error} />
+            ${mayBeDone && html`<p class="notice">The outcome of an earlier attempt is unknown. It may have made this change.</p>`}
             ${state.said !== '' && html`<p class="good" role="status">${state.said}</p>`}
+            ${isDone && again && html`<div><button type="button" onClick=${onSingleClick(() => setState({ ...state, said: '' }))}>${again}</button></div>`}
             <div class="end">
-                <button type="button" onClick=${close}>${state.said === '' ? dismiss : 'Close'}</button>
-                <button class=${danger ? 'danger' : 'main'} disabled=${waits}>${state.busy ? 'Working …' : action}</button>
+                <button type="button" onClick=${onSingleClick(close)}>${state.said === '' ? dismiss : 'Close'}</button>
+                <button class=${danger ? 'danger' : 'main'} disabled=${waits} onClick=${onSingleClick()}>${state.busy ? 'Working …' : action}</button>
             </div>
         </form>
     </${Dialog}>`;

@@ -1,7 +1,7 @@
 // @ts-check
 /** One key of a topic: its latest value, its history or its new records, and conditional changes. */
 
-import { ApiError, call, fromBase64, getRecords, path, toBase64 } from '../api.js';
+import { ApiError, call, fromBase64, getRecords, newIdempotencyKey, path, toBase64 } from '../api.js';
 import { html, useEffect, useRef, useState } from '../html.js';
 import { Action, Empty, Failure, Field } from '../parts.js';
 import { change } from '../route.js';
@@ -31,14 +31,15 @@ function encodeKey(text, format) {
 /** Returns a function that writes the key only if it still has this version.
  * @param {string | null} version */
 function useConditionalWrite(version) {
-    const attempt = useRef({ content: '', key: '' });
+    const keys = useRef(/** @type {Map<string, string>} */ (new Map())).current;
     return async (/** @type {string} */ method, /** @type {string} */ url, /** @type {unknown} */ body = undefined) => {
         // Without the same idempotency key, a write that is resent after a lost response would conflict with itself.
         const content = JSON.stringify([url, body]);
-        if (attempt.current.content !== content) attempt.current = { content, key: crypto.getRandomValues(new Uint32Array(4)).join('-') };
+        const key = keys.get(content) ?? newIdempotencyKey();
+        keys.set(content, key);
         const [name, value] = version === null ? ['if-none-match', '*'] : ['if-match', `"${version}"`];
         try {
-            await call(method, url, { body, headers: { [name]: value, 'idempotency-key': attempt.current.key } });
+            await call(method, url, { body, headers: { [name]: value, 'idempotency-key': key } });
         } catch (cause) {
             if (!(cause instanceof ApiError && cause.status === 412)) throw cause;
             throw new Error('The key has changed since it was loaded, so nothing was written. Close this dialog to see its value.', { cause });

@@ -1,11 +1,12 @@
 // @ts-check
 /** A dialog that appends a record: a new one, or one that is there once more. */
 
-import { call, get, path } from '../api.js';
+import { call } from '../api.js';
 import { DELIVER_AT, deliveryTime, due } from '../delivery-time.js';
 import { html, useRef, useState } from '../html.js';
 import { Action, Field } from '../parts.js';
 import { useRecordField } from './produce-field.js';
+import { targetOf } from './produce-target.js';
 
 /** @typedef {import('./record-list.js').Record} Record */
 
@@ -32,15 +33,6 @@ function localInput(ms) {
     return new Date(at - new Date(at).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
 }
 
-/** Returns the headers that make a write safe to repeat. Unless the write names a partition, any
- * partition may have to remember its key, so a topic with an offline partition gets none.
- * @param {string} topic @param {string} partition @returns {Promise<{ [name: string]: string }>} */
-async function retryHeaders(topic, partition) {
-    const view = partition === '' ? await get(`v1/topics/${path(topic)}`).catch(() => null) : null;
-    if (view?.partitions.some((/** @type {{ leader: number | null }} */ it) => it.leader === null)) return {};
-    return { 'idempotency-key': crypto.getRandomValues(new Uint32Array(4)).join('-') };
-}
-
 /** Says that a copy does not inherit the delivery time of its original.
  * @param {{ at: number, keep: () => void }} props */
 const OriginalTime = ({ at, keep }) =>
@@ -58,7 +50,8 @@ export function Produce({ topic, record, partitions, close }) {
     const before = lines(copiedHeaders);
     const [headers, setHeaders] = useState(before);
     const [deliverAt, setDeliverAt] = useState('');
-    const attempt = useRef(/** @type {{ content: string, headers: { [name: string]: string } } | null} */ (null));
+    // After a lost response, the browser or the user sends the request again, perhaps after an edit that was taken back.
+    const unconfirmed = useRef(/** @type {Map<string, import('./produce-target.js').Target>} */ (new Map())).current;
     const run = async () => {
         /** @type {{ [name: string]: unknown }} */
         const made = {
@@ -69,18 +62,18 @@ export function Produce({ topic, record, partitions, close }) {
         };
         if (partition !== '') made.partition = Number(partition);
         if (deliverAt !== '') made.deliver_at = new Date(deliverAt).toISOString();
-        // After a lost response, the browser or the user sends the request again.
         const content = JSON.stringify([to, made]);
-        if (attempt.current?.content !== content) attempt.current = { content, headers: await retryHeaders(to, partition) };
-        const target = partition === '' ? path(to) : path(to, 'partitions', partition);
-        const answer = await call('POST', `v1/topics/${target}/records`, { body: { records: [made] }, headers: attempt.current.headers });
+        const target = unconfirmed.get(content) ?? (await targetOf(to, made));
+        unconfirmed.set(content, target);
+        const answer = await call('POST', target.url, { body: { records: [made] }, headers: target.headers });
         const [written] = answer.offsets;
         if (written.message) throw new Error(written.message);
-        attempt.current = null;
+        unconfirmed.delete(content);
         return `Appended to partition ${written.partition} at offset ${written.offset}.`;
     };
+    const input = JSON.stringify([to, partition, key.text, key.format, value.text, value.format, headers, deliverAt]);
     return html`<${Action} title=${record ? 'Produce this record again' : 'Produce a record'} action="Produce" run=${run} close=${close}
-        disabled=${key.isLoading || value.isLoading}>
+        input=${input} again="Send another copy …" disabled=${key.isLoading || value.isLoading}>
         <div class="row">
             <${Field} label="Topic" value=${to} set=${setTo} autocomplete="off" />
             <${Field} label="Partition" type="number" min="0" max=${partitions && partitions - 1} placeholder="by key" value=${partition} set=${setPartition} />
