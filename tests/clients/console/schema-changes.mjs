@@ -68,7 +68,9 @@ async function existingName(page, base, inspect) {
     await button(page, 'New subject').click();
     await field(page, 'Subject').fill('notes');
     await field(page, 'Schema').fill('"long"');
-    await api(versions, 'POST', { schema: '"int"' });
+    // Another client creates the subject after the dialog's last lookup.
+    const overtake = (route) => api(versions, 'POST', { schema: '"int"' }).then(() => route.continue());
+    await page.route(versions, overtake, { times: 1 });
     await button(page, 'Register').click();
     await page.getByRole('alert').filter({ hasText: 'A subject with this name exists' }).waitFor();
     await inspect(page, 'existing subject');
@@ -76,6 +78,15 @@ async function existingName(page, base, inspect) {
     await button(page, 'Add a version to it instead').click();
     await page.getByRole('dialog', { name: 'New version' }).getByRole('button', { name: 'Register' }).click();
     await page.getByRole('heading', { name: 'Version 2' }).waitFor();
+
+    // The name of a soft-deleted subject is free.
+    await api(`${base}/subjects/notes`, 'DELETE');
+    await page.goto(`${base}/#/schemas`);
+    await button(page, 'New subject').click();
+    await field(page, 'Subject').fill('notes');
+    await field(page, 'Schema').fill('"int"');
+    await button(page, 'Register').click();
+    await page.getByRole('heading', { name: 'Version 3' }).waitFor();
 }
 
 /** @param {Page} page @param {string} base @param {Inspect} inspect */

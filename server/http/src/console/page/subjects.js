@@ -22,6 +22,13 @@ const firstWithPrefix = (subject) => `subjects?subjectPrefix=${path(subject)}&li
 /** @param {string} subject @returns {Promise<boolean>} */
 export const hasSubject = async (subject) => (await get(firstWithPrefix(subject)))[0] === subject;
 
+/** Returns the number that a subject's next version gets. Soft-deleted versions keep theirs.
+ * @param {string} subject @returns {Promise<number>} */
+export async function nextVersion(subject) {
+    if ((await get(`${firstWithPrefix(subject)}&deleted=true`))[0] !== subject) return 1;
+    return Math.max(...(await get(`subjects/${path(subject)}/versions?deleted=true`))) + 1;
+}
+
 /** Returns whether a subject exists, or null until the registry has responded. A failure counts as a missing subject.
  * @param {string} subject @returns {boolean | null} */
 export function useHasSubject(subject) {

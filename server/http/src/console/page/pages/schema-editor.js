@@ -1,12 +1,12 @@
 // @ts-check
 /** A dialog that checks a schema against a subject, and registers it. */
 
-import { call, path } from '../api.js';
+import { ApiError, call, isOutcomeUnknown, path } from '../api.js';
 import { html, useState } from '../html.js';
 import { parseVerbatim } from '../json.js';
 import { Action, Failure, Field, NameTaken } from '../parts.js';
 import { go, href } from '../route.js';
-import { hasSubject, topicOf, useSubjectPermissions } from '../subjects.js';
+import { hasSubject, nextVersion, topicOf, useSubjectPermissions } from '../subjects.js';
 import { visible } from '../value.js';
 
 /** @typedef {import('./schema-text.js').Schema} Schema
@@ -61,23 +61,38 @@ export function SchemaEditor({ subject: fixed, start, close, changed }) {
     const attempt = (/** @type {() => Promise<string | void>} */ request) => () => {
         setChecked(null);
         return request().catch((error) => {
+            // The dialog remembers such a failure, because it holds for later attempts too.
+            if (isOutcomeUnknown(error) && request !== verify) throw error;
             setChecked({ input, error });
             return '';
         });
     };
-    const check = attempt(async () => {
+    const verify = async () => {
         // `dryRun` also reports what else would refuse the registration, such as the subject's mode.
         const url = `compatibility/subjects/${path(subject)}/versions?verbose=true&dryRun=true`;
         setChecked({ input, verdict: await call('POST', url, { body: body() }) });
         return '';
-    });
+    };
+    const check = attempt(verify);
+    /** Returns false if the subject exists. The registry refuses any other number than the next, so a version that somebody
+     * registers after the lookups fails this registration. */
+    const create = async () => {
+        const version = await nextVersion(subject);
+        if (await hasSubject(subject)) return false;
+        try {
+            await call('POST', `subjects/${path(subject)}/versions`, { body: { ...body(), version } });
+            return true;
+        } catch (error) {
+            if (error instanceof ApiError && error.status < 500 && (await hasSubject(subject))) return false;
+            throw error;
+        }
+    };
     const register = attempt(async () => {
-        // The registry's API has no request that only creates a subject.
-        if (isNew && (await hasSubject(subject))) {
+        if (isNew && !(await create())) {
             setChecked({ input, isTaken: true });
             return '';
         }
-        await call('POST', `subjects/${path(subject)}/versions`, { body: body() });
+        if (!isNew) await call('POST', `subjects/${path(subject)}/versions`, { body: body() });
         // If the subject already had the schema, its version is not the latest.
         const found = await call('POST', `subjects/${path(subject)}`, { body: body() }).catch(() => null);
         changed();
