@@ -8,7 +8,7 @@ export function parse(text) {
     const reviver = (/** @type {string} */ _key, /** @type {unknown} */ value, /** @type {any} */ context) => {
         const source = context?.source;
         if (typeof value !== 'number' || source === undefined) return value;
-        if (/^-?\d+$/.test(source)) return Number.isSafeInteger(value) ? value : BigInt(source);
+        if (/^-?\d+$/.test(source) && source !== '-0') return Number.isSafeInteger(value) ? value : BigInt(source);
         return String(value) === source ? value : /** @type {any} */ (JSON).rawJSON(source);
     };
     return JSON.parse(text, /** @type {any} */ (reviver));

@@ -112,8 +112,9 @@ export function Value({ text, encoding, schema, name }) {
     }, [text, json, wanted === 'tree']);
     if (text === null || text === '') return html`<${Preview} text=${text} />`;
     const bytes = () => toBytes(text, encoding);
+    // A clipboard can drop a NUL character, or everything after it.
     const copy =
-        isBinary && json === undefined
+        json === undefined && (isBinary || text.includes('\0'))
             ? html`<${CopyButton} label=${`Copy ${name} as Base64`} text=${() => (encoding === 'base64' ? text : toBase64(bytes()))} />`
             : html`<${CopyButton} label=${`Copy ${name}`} text=${() => json ?? text} />`;
     if (!isBinary && tree === undefined && text.length < SHORT) return html`<${Preview} text=${text} /> ${copy}`;

@@ -9,24 +9,33 @@ import { isDecoded, toBytes } from '../value.js';
 
 /** @typedef {import('./record-list.js').Record} Record
  * @typedef {import('../value.js').Bytes} Bytes
- * @typedef {'text' | 'base64' | 'none' | 'latest' | 'original'} Format
- *     The last two are JSON, for the latest schema of the topic and for the schema of the copied record. */
+ * @typedef {'text' | 'quoted' | 'base64' | 'none' | 'latest' | 'original'} Format
+ *     `quoted` is a JSON string. The last two are JSON, for the topic's latest schema and for that of the copied record. */
 
-/** @param {Bytes} original @returns {Format} */
-function formatOf({ text, encoding, schema }) {
+/** The characters that a form field hides, drops or replaces when it is edited. The field of a key has one line. */
+const UNEDITABLE = { key: /\p{Cc}/u, value: /(?![\t\n])\p{Cc}/u };
+
+/** Returns a format in which an edit leaves the other bytes as they are.
+ * @param {'key' | 'value'} name @param {Bytes} original @returns {Format} */
+function formatOf(name, { text, encoding, schema }) {
     if (isDecoded(schema)) return 'original';
-    return text === null ? 'none' : encoding === 'base64' ? 'base64' : 'text';
+    if (text === null) return 'none';
+    if (encoding === 'base64') return 'base64';
+    return UNEDITABLE[name].test(text) ? 'quoted' : 'text';
 }
 
-/** Returns the text with which a copy starts.
+/** Returns the text with which a copy starts. It is empty if the format cannot represent the original.
  * @param {Bytes} original @param {Format} format @param {number} indent @returns {string} */
 function textOf({ text, encoding, schema }, format, indent) {
-    if (text === null || !isDecoded(schema)) return text ?? '';
-    return format === 'base64' ? toBase64(toBytes(text, encoding)) : stringify(schema?.decoded, indent);
+    if (text === null) return '';
+    if (format === 'base64') return toBase64(toBytes(text, encoding));
+    if (isDecoded(schema) && format !== 'quoted') return stringify(schema?.decoded, indent);
+    if (encoding === 'base64') return '';
+    return format === 'quoted' ? JSON.stringify(text) : text;
 }
 
-/** @param {'key' | 'value'} name @param {string} text @returns {unknown} */
-function jsonOf(name, text) {
+/** @param {string} name what the text is, for the error @param {string} text @returns {unknown} */
+export function jsonOf(name, text) {
     try {
         return parseVerbatim(text);
     } catch (cause) {
@@ -42,13 +51,14 @@ export function useRecordField(name, topic, record) {
     const [typed, setText] = useState(/** @type {string | null} */ (null));
     /** @type {Bytes | undefined} */
     const original = record && { text: record[name], encoding: record[`${name}_encoding`], schema: record[`${name}_schema`] };
-    const format = chosen ?? (original ? formatOf(original) : hasSubject ? 'latest' : 'text');
+    const format = chosen ?? (original ? formatOf(name, original) : hasSubject ? 'latest' : 'text');
     const initial = original ? textOf(original, format, name === 'value' ? 2 : 0) : '';
     const text = typed ?? initial;
     const formats = {
         ...(isDecoded(original?.schema) && { original: 'JSON with the record’s schema' }),
         ...((hasSubject || format === 'latest') && { latest: 'JSON with the topic’s schema' }),
         text: 'Text',
+        quoted: 'Text as a JSON string',
         base64: 'Base64',
         none: 'Null',
     };
@@ -57,6 +67,8 @@ export function useRecordField(name, topic, record) {
         const isOmitted = name === 'key' && text === '' && !original && format !== 'base64';
         if (format === 'none' || isOmitted) return { [name]: null };
         if (format === 'text') return { [name]: text };
+        if (format === 'quoted' && !text.trim().startsWith('"')) throw new Error(`The ${name} must be in double quotes to be a JSON string.`);
+        if (format === 'quoted') return { [name]: jsonOf(name, text) };
         if (format === 'base64') return { [name]: text, [`${name}_encoding`]: 'base64' };
         if (format === 'latest') return { [`${name}_schema`]: { decoded: jsonOf(name, text) } };
         // JSON loses the branch of a union and unknown Protobuf fields, so an unchanged copy keeps its bytes.

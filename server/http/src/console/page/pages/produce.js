@@ -5,25 +5,27 @@ import { call } from '../api.js';
 import { DELIVER_AT, deliveryTime, due } from '../delivery-time.js';
 import { html, useRef, useState } from '../html.js';
 import { Action, Field } from '../parts.js';
-import { useRecordField } from './produce-field.js';
+import { jsonOf, useRecordField } from './produce-field.js';
 import { targetOf } from './produce-target.js';
 
-/** @typedef {import('./record-list.js').Record} Record */
+/** @typedef {import('./record-list.js').Record} Record
+ * @typedef {import('./record-list.js').Header} Header */
 
-/** `name: value`, a line each.
- * @param {Record['headers']} headers */
-const lines = (headers) => (headers ?? []).map((header) => `${header.name}: ${header.value ?? ''}`).join('\n');
+/** Formats a header as `name: value`, or as JSON in the form of the HTTP API if that line would not read back as the same bytes.
+ * @param {Header} header @returns {string} */
+function lineOf(header) {
+    const { name, value, encoding } = header;
+    const isPlain = (/** @type {string} */ text) => text === text.trim() && !/\p{Cc}/u.test(text);
+    const fits = value !== null && encoding === undefined && /^[^{:][^:]*$/.test(name) && isPlain(name) && isPlain(value);
+    return fits ? `${name}: ${value}` : JSON.stringify(header);
+}
 
-/** @param {string} text */
-function headersOf(text) {
-    return text
-        .split('\n')
-        .filter((line) => line.trim() !== '')
-        .map((line) => {
-            const at = line.indexOf(':');
-            if (at < 0) throw new Error(`A header must have the form "name: value", but found: ${line}`);
-            return { name: line.slice(0, at).trim(), value: line.slice(at + 1).trim() };
-        });
+/** @param {string} line @returns {Header} */
+function headerOf(line) {
+    if (line.startsWith('{')) return /** @type {Header} */ (jsonOf(`header ${line}`, line));
+    const at = line.indexOf(':');
+    if (at < 0) throw new Error(`A header must have the form "name: value", but found: ${line}`);
+    return { name: line.slice(0, at).trim(), value: line.slice(at + 1).trim() };
 }
 
 /** Formats a time for a `datetime-local` field. It rounds up to a second, so that a copy is not delivered early.
@@ -47,8 +49,7 @@ export function Produce({ topic, record, partitions, close }) {
     const value = useRecordField('value', to, record);
     const originalTime = deliveryTime(record?.headers?.findLast((header) => header.name === DELIVER_AT));
     const copiedHeaders = (record?.headers ?? []).filter((header) => header.name !== DELIVER_AT);
-    const before = lines(copiedHeaders);
-    const [headers, setHeaders] = useState(before);
+    const [headers, setHeaders] = useState(copiedHeaders.map(lineOf).join('\n'));
     const [deliverAt, setDeliverAt] = useState('');
     // After a lost response, the browser or the user sends the request again, perhaps after an edit that was taken back.
     const unconfirmed = useRef(/** @type {Map<string, import('./produce-target.js').Target>} */ (new Map())).current;
@@ -57,8 +58,7 @@ export function Produce({ topic, record, partitions, close }) {
         const made = {
             ...key.members(),
             ...value.members(),
-            // Bytes that are no text are kept as long as nobody writes there.
-            headers: headers === before ? copiedHeaders : headersOf(headers),
+            headers: headers.split('\n').map((line) => line.trim()).filter(Boolean).map(headerOf),
         };
         if (partition !== '') made.partition = Number(partition);
         if (deliverAt !== '') made.deliver_at = new Date(deliverAt).toISOString();
@@ -84,7 +84,7 @@ export function Produce({ topic, record, partitions, close }) {
         </div>
         <${Field} label="Value" rows="8" value=${value.text} set=${value.setText} disabled=${value.format === 'none'} autofocus />
         <${Field} label="Value format (null deletes the key from a compacted topic)" value=${value.format} set=${value.setFormat} options=${value.formats} />
-        <${Field} label="Headers (one name: value per line)" rows="2" value=${headers} set=${setHeaders} />
+        <${Field} label="Headers (one per line, as name: value or as JSON)" rows="2" value=${headers} set=${setHeaders} />
         <${Field} label="Delivery time for queues (local time; empty for at once)" type="datetime-local" step="1" max="9999-12-31T23:59:59"
             value=${deliverAt} set=${setDeliverAt} />
         ${originalTime !== null && deliverAt === '' && html`<${OriginalTime} at=${originalTime} keep=${() => setDeliverAt(localInput(originalTime))} />`}
