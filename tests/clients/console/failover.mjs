@@ -40,9 +40,10 @@ async function startForward(target) {
 async function behindForward(page, nodes, foreign) {
     const forward = await startForward(nodes[0].http);
     await page.goto(`${forward.base}/#/topics/orders/records?from=live`);
-    await page.waitForResponse(/follow=true/);
+    await page.getByText('Waiting for records').waitFor();
+    const resumed = page.waitForResponse(/follow=true/);
     forward.switchTo(nodes[1].http);
-    await page.getByText('may be missing here').waitFor();
+    assert((await resumed).request().headers()['last-event-id'], 'the live tail did not resume at its position');
 
     await page.getByRole('button', { name: 'Produce' }).click();
     await page.getByLabel('Value', { exact: true }).fill('only once');

@@ -273,11 +273,6 @@ async function search(page, base) {
 async function live(page, base) {
     await page.goto(`${base}/#/topics/payments/records?from=live`);
     await page.getByText('Waiting for records').waitFor();
-    // Until the stream is there, what is written is before it.
-    const row = page.getByRole('button', { name: /^Record/ });
-    for (let at = 0; (await row.count()) === 0; at += 1) {
-        await api(`${base}/v1/topics/payments/records`, 'POST', { records: [{ key: `k${at}`, value: 'live' }] });
-    }
     const many = Array.from({ length: 5000 }, (_, at) => ({ key: `many-${at}`, value: 'live' }));
     await api(`${base}/v1/topics/payments/records`, 'POST', { records: many });
     await page.getByText(/of them not shown/).waitFor();

@@ -156,18 +156,17 @@ export async function bytes(url) {
     return new Uint8Array(await response.arrayBuffer());
 }
 
-/** Reads an answer of lines of JSON as it comes. Each piece has whole lines.
- * @param {string} url @param {AbortSignal} signal @param {(lines: string) => void} take @param {() => void} [onOpen] */
-export async function stream(url, signal, take, onOpen) {
-    const response = await send('GET', url, { signal, headers: { accept: 'application/x-ndjson' } });
-    onOpen?.();
+/** Reads a response as it comes, by default as lines of JSON. Each piece has whole lines, without the last line break.
+ * @param {string} url @param {AbortSignal} signal @param {(lines: string) => void} take @param {Record<string, string>} [headers] */
+export async function stream(url, signal, take, headers) {
+    const response = await send('GET', url, { signal, headers: { accept: 'application/x-ndjson', ...headers } });
     const reader = /** @type {ReadableStream<Uint8Array>} */ (response.body).getReader();
     const decoder = new TextDecoder();
     /** @type {string[]} */
     let begun = [];
     for (;;) {
         const { done, value } = await reader.read().catch(lost('GET'));
-        if (done) break;
+        if (done || signal.aborted) break;
         const text = decoder.decode(value, { stream: true });
         const end = text.lastIndexOf('\n');
         if (end < 0) {
