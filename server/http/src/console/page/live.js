@@ -1,11 +1,26 @@
 // @ts-check
 /** Values that are asked for again and again, while somebody looks. */
 
-import { get } from './api.js';
+import { ApiError, get } from './api.js';
 import { useEffect, useRef, useState } from './html.js';
 
 /** The most time between two tries of what fails, in milliseconds. */
 const PATIENCE_MAX = 15_000;
+/** The time without a response after which the previous one counts as out of date, in milliseconds. */
+const OVERDUE_MS = 10_000;
+
+/** The polls of the current page that fail or are overdue, each with the time of the data that it still shows, or null without data.
+ * @type {Map<object, number | null>} */
+const lagging = new Map();
+let onLagging = () => {};
+
+/** Returns those times. Only the frame calls this, so that no page has to report its own polls.
+ * @returns {(number | null)[]} */
+export function useLaggingPolls() {
+    const [times, setTimes] = useState(/** @type {(number | null)[]} */ ([]));
+    onLagging = () => setTimes([...lagging.values()]);
+    return times;
+}
 
 /** @template T
  * @typedef {{ data: T | null, at: number, error: Error | null, reload: () => void }} Live */
@@ -30,25 +45,39 @@ export function useLive(url, everyMs, soonMs = everyMs) {
         const ended = new AbortController();
         let timer = 0;
         let failures = 0;
-        let isFirst = true;
+        let rounds = 0;
+        /** @type {number | null} */
+        let loadedAt = null;
+        const setLagging = (/** @type {boolean} */ isLagging) => {
+            if (isLagging ? lagging.set(ended, loadedAt) : lagging.delete(ended)) onLagging();
+        };
         const round = async () => {
             clearTimeout(timer);
             // Nobody looks: what is there by then is asked for once somebody does.
             if (document.hidden) return;
+            // A response that a later round has overtaken must not replace that round's.
+            const mine = ++rounds;
+            const isObsolete = () => ended.signal.aborted || mine !== rounds;
+            timer = setTimeout(() => setLagging(true), OVERDUE_MS);
             let wait = everyMs;
             try {
                 const data = await get(url, ended.signal);
+                if (isObsolete()) return;
                 failures = 0;
-                if (isFirst) wait = soonMs;
-                isFirst = false;
+                if (loadedAt === null) wait = soonMs;
+                loadedAt = Date.now();
+                setLagging(false);
                 setState({ url, data, at: performance.now(), error: null });
             } catch (error) {
-                if (ended.signal.aborted) return;
+                if (isObsolete()) return;
+                // A first request that is refused has its answer: the thing does not exist, or the user may not see it.
+                setLagging(loadedAt !== null || !(error instanceof ApiError && error.status < 500));
                 failures += 1;
                 wait = Math.min(PATIENCE_MAX, everyMs * 2 ** (failures - 1));
                 // The answer of another URL must not pass for this one's.
                 setState((before) => ({ ...before, url, data: before.url === url ? before.data : null, error: /** @type {Error} */ (error) }));
             }
+            clearTimeout(timer);
             timer = setTimeout(round, wait);
         };
         ask.current = round;
@@ -56,6 +85,7 @@ export function useLive(url, everyMs, soonMs = everyMs) {
         document.addEventListener('visibilitychange', round);
         return () => {
             ended.abort();
+            setLagging(false);
             clearTimeout(timer);
             document.removeEventListener('visibilitychange', round);
         };

@@ -3,10 +3,10 @@
 
 import { call, isLoggedIn, logIn, mayWrite, onRefused } from './api.js';
 import { Failover, THEME } from './failover.js';
-import { plural } from './format.js';
+import { plural, time } from './format.js';
 import { lacksQuorum } from './health.js';
 import { html, render, useEffect, useState } from './html.js';
-import { useLive } from './live.js';
+import { useLaggingPolls, useLive } from './live.js';
 import { Action, Dialog, Empty, Field } from './parts.js';
 import { Denied, usePermissions } from './permissions.js';
 import { go, href, useRoute } from './route.js';
@@ -134,6 +134,14 @@ function Health({ health }) {
         : html`<span class="good">Healthy</span>`;
 }
 
+/** Says that a part of the page is old or missing, whichever part it is. */
+function Staleness() {
+    const polls = useLaggingPolls();
+    const times = polls.filter((at) => at !== null);
+    if (times.length > 0) return html`<p class="notice">Part of this page could not be refreshed, and is as of ${time(Math.min(...times))}.</p>`;
+    return polls.length > 0 && html`<p class="notice">Part of this page could not be loaded.</p>`;
+}
+
 function Frame() {
     const route = useRoute();
     const cluster = useLive('v1/cluster', 3000);
@@ -175,6 +183,7 @@ function Frame() {
         </header>
         <main>
             <${Failover} cluster=${cluster.data} error=${isRefused ? null : cluster.error} />
+            <${Staleness} />
             ${lacksQuorum(cluster.data) && !cluster.error && here !== 'overview' && html`<p class="notice bad" role="alert">The cluster has no quorum, so rates and consumer lag are unknown and changes will fail.</p>`}
             ${
                 may.isLoaded || here === 'api'

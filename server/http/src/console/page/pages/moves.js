@@ -8,6 +8,9 @@ import { useLive } from '../live.js';
 import { Action, Empty, Failure, Meter } from '../parts.js';
 import { Table } from '../table.js';
 
+/** The number of planned moves that are listed. */
+const LISTED_MAX = 20;
+
 /** The reasons why necessary moves cannot start.
  * @param {{ obstacles?: string[] }} props */
 const Obstacles = ({ obstacles = [] }) =>
@@ -40,7 +43,8 @@ function Balance({ close, changed }) {
             (moves.length === 0
                 ? !obstacles?.length && html`<p>The brokers are already balanced, so no replicas need to move.</p>`
                 : html`<p>${plural(moves.length, 'partition')} would move:</p>
-            <ul>${moves.slice(0, 20).map((move) => html`<li>${move.name}: ${move.from.join(', ')} → ${move.to.join(', ')}</li>`)}</ul>`)
+            <ul>${moves.slice(0, LISTED_MAX).map((move) => html`<li>${move.name}: ${move.from.join(', ')} → ${move.to.join(', ')}</li>`)}
+                ${moves.length > LISTED_MAX && html`<li>and ${plural(moves.length - LISTED_MAX, 'more partition')}</li>`}</ul>`)
         }
     </${Action}>`;
 }

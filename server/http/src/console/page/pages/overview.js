@@ -88,7 +88,9 @@ function Behind({ activity, cluster, health }) {
     else if (isLagIncomplete(cluster, health.data)) note = 'The lag in unavailable partitions is unknown.';
     else if (rows.length === 0) note = all.length > 0 ? 'All groups are caught up.' : 'No group’s lag has been measured yet.';
     return html`<section class="card"><h2>Lagging consumer groups</h2>
-        ${rows.length > 0 && html`<ul>${rows}</ul>`}${note && html`<p class="faint">${note}</p>`}</section>`;
+        ${rows.length > 0 && html`<ul>${rows}</ul>`}
+        ${groups.length > SHOWN && html`<a href="#/groups">${plural(groups.length - SHOWN, 'more group')}</a>`}
+        ${note && html`<p class="faint">${note}</p>`}</section>`;
 }
 
 /** Lists the queues with records that wait for a worker, the longest wait first. Delayed records are not overdue. */

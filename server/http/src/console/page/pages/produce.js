@@ -41,8 +41,9 @@ const OriginalTime = ({ at, keep }) =>
     html`<p class="notice">The original’s delivery time is ${due(at)}. The copy has none, so queues deliver it at once.
         ${at > Date.now() && html` <button type="button" class="plain" onClick=${keep}>Use the original’s time</button>`}</p>`;
 
-/** @param {{ topic: string, record?: Record, partitions?: number, close: () => void }} props */
-export function Produce({ topic, record, partitions, close }) {
+/** @param {{ topic: string, record?: Record, partitions?: number, close: () => void, onProduced?: () => void }} props
+ *     `onProduced` is called when the dialog closes, if it may have appended a record. Reloading the page earlier could remove the dialog. */
+export function Produce({ topic, record, partitions, close, onProduced }) {
     const [to, setTo] = useState(topic);
     const [partition, setPartition] = useState('');
     const key = useRecordField('key', to, record);
@@ -53,6 +54,11 @@ export function Produce({ topic, record, partitions, close }) {
     const [deliverAt, setDeliverAt] = useState('');
     // After a lost response, the browser or the user sends the request again, perhaps after an edit that was taken back.
     const unconfirmed = useRef(/** @type {Map<string, import('./produce-target.js').Target>} */ (new Map())).current;
+    const hasSent = useRef(false);
+    const leave = () => {
+        close();
+        if (hasSent.current) onProduced?.();
+    };
     const run = async () => {
         /** @type {{ [name: string]: unknown }} */
         const made = {
@@ -65,6 +71,7 @@ export function Produce({ topic, record, partitions, close }) {
         const content = JSON.stringify([to, made]);
         const target = unconfirmed.get(content) ?? (await targetOf(to, made));
         unconfirmed.set(content, target);
+        hasSent.current = true;
         const answer = await call('POST', target.url, { body: { records: [made] }, headers: target.headers });
         const [written] = answer.offsets;
         if (written.message) throw new Error(written.message);
@@ -72,7 +79,7 @@ export function Produce({ topic, record, partitions, close }) {
         return `Appended to partition ${written.partition} at offset ${written.offset}.`;
     };
     const input = JSON.stringify([to, partition, key.text, key.format, value.text, value.format, headers, deliverAt]);
-    return html`<${Action} title=${record ? 'Produce this record again' : 'Produce a record'} action="Produce" run=${run} close=${close}
+    return html`<${Action} title=${record ? 'Produce this record again' : 'Produce a record'} action="Produce" run=${run} close=${leave}
         input=${input} again="Send another copy …" disabled=${key.isLoading || value.isLoading}>
         <div class="row">
             <${Field} label="Topic" value=${to} set=${setTo} autocomplete="off" />

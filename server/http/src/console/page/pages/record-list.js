@@ -34,7 +34,7 @@ function Detail({ topic, record, width, produce }) {
         ) => html`<dt><bdi class="mono">${header.name === '' ? html`<span class="none">empty</span>` : header.name}</bdi></dt>
             <dd><${HeaderValue} header=${header} /></dd>`,
     );
-    const link = href(['topics', topic.name, 'records'], { from: record.offset, partition: record.partition, limit: 1 });
+    const link = href(['topics', topic.name, 'records'], { from: record.offset, partition: record.partition, limit: 1, topic_id: topic.id });
     const date = new Date(Number(record.timestamp));
     const file = `${topic.name}-${record.partition}-${record.offset}`;
     return html`<tr class="detail"><td colspan=${width}><div class="fields">
@@ -82,8 +82,9 @@ function Row({ record, columns, conditions, isOpen, turn }) {
 }
 
 /** @param {{ topic: { name: string, id: string }, records: Record[], conditions?: Conditions, mayProduce: boolean,
- *     opened?: string, onOpen?: () => void }} props `opened` is the record that is open until the user chooses. */
-export function RecordList({ topic, records, conditions, mayProduce, opened, onOpen }) {
+ *     opened?: string, onOpen?: () => void, onProduced?: () => void }} props
+ *     `opened` is the record that is open until the user chooses. */
+export function RecordList({ topic, records, conditions, mayProduce, opened, onOpen, onProduced }) {
     const columns = columnsOf(useRoute().query);
     const [open, setOpen] = useState(opened ?? '');
     const [copied, setCopied] = useState(/** @type {Record | null} */ (null));
@@ -105,5 +106,5 @@ export function RecordList({ topic, records, conditions, mayProduce, opened, onO
             <th scope="col">Key</th>${columns.map((path) => html`<th scope="col" class="field" title=${visible(path)}><bdi>${visible(path)}</bdi></th>`)}
             <th scope="col">Value</th></tr></thead>
         <tbody>${rows}</tbody></table></div>
-        ${copied && html`<${Produce} topic=${topic.name} record=${copied} close=${() => setCopied(null)} />`}`;
+        ${copied && html`<${Produce} topic=${topic.name} record=${copied} close=${() => setCopied(null)} onProduced=${onProduced} />`}`;
 }

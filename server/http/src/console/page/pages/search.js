@@ -86,7 +86,8 @@ export function SearchForm({ query, isActive, onSubmit, children }) {
 }
 
 /** Runs the search in the address, and shows its progress and results. */
-export default function Search({ topic, query, mayProduce }) {
+export default function Search({ topic, query, round, mayProduce, onProduced }) {
+    const [firstRound] = useState(round);
     const [records, setRecords] = useState(/** @type {any[]} */ ([]));
     const [progress, setProgress] = useState(/** @type {Progress | null} */ (null));
     const [state, setState] = useState({ busy: true, error: /** @type {Error | null} */ (null) });
@@ -147,6 +148,7 @@ export default function Search({ topic, query, mayProduce }) {
         : state.busy && 'Searching …';
     return html`
         <${Failure} error=${state.error} />
+        ${round !== firstRound && html`<p class="notice">These results lack what you have produced since. Search again to include it.</p>`}
         <${HeldBack} partitions=${progress?.held_back} />
         <div class="tools">
             ${state.busy && html`<button onClick=${() => running.current.abort()}>Stop</button>`}
@@ -156,6 +158,6 @@ export default function Search({ topic, query, mayProduce }) {
             ${progress?.undecoded_records && html`<span class="warn">${count(progress.undecoded_records)} not decoded, searched as bytes</span>`}
             <${ExportButtons} topic=${topic.name} records=${records} />
         </div>
-        ${records.length > 0 && html`<${RecordList} topic=${topic} records=${records} conditions=${conditions} mayProduce=${mayProduce} />`}
+        ${records.length > 0 && html`<${RecordList} topic=${topic} records=${records} conditions=${conditions} mayProduce=${mayProduce} onProduced=${onProduced} />`}
         ${records.length === 0 && progress?.end === 'all' && html`<${Empty}>No ${isWithheld && 'readable '}record matches.${conditions.ignore_case !== 'true' && ' The search is case-sensitive.'}</${Empty}>`}`;
 }

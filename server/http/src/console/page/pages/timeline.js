@@ -149,6 +149,7 @@ export default function Timeline({ route, cluster }) {
         <div class="bar"><${Field} label="Time range" value=${seconds} set=${choose} options=${SPANS} />
             ${chosenFrom ? html`<button onClick=${() => change({ from: null, to: null })}>Zoom out from ${span((to - from) / 1000)}</button>` : html`<span class="faint">Drag across the chart to zoom in. Red marks an unreachable broker, and grey a gap in the history.</span>`}</div>
         ${live.data && html`<${Failure} error=${live.error} />`}
+        ${live.data?.events.length >= EVENTS_MAX && from < oldest && html`<p class="notice">Only the newest ${count(EVENTS_MAX)} events are loaded, so those before ${time(oldest)} are missing here.</p>`}
         ${
             live.data &&
             html`<section class="card"><${Lanes} events=${events} gaps=${gaps} brokers=${brokers.map((/** @type {any} */ broker) => broker.id)} outages=${outages}

@@ -120,11 +120,8 @@ export default function Topic({ name, route, cluster }) {
     const tiering = useTiering(topic.data);
     const [shown, show] = useState(/** @type {'produce' | 'delete' | null} */ (null));
     const [round, setRound] = useState(0);
-    const close = () => {
-        show(null);
-        // What was produced is to be seen.
-        setRound(round + 1);
-    };
+    const close = () => show(null);
+    const onProduced = () => setRound(round + 1);
     // A user who may not list the topic's groups gets the Consumers tab if it has a queue to show.
     const { queues } = useQueues(may.topic('describe') && !may.cluster('describe'));
     const permitted = {
@@ -161,14 +158,14 @@ export default function Topic({ name, route, cluster }) {
             }</div>
         <${Tabs} at=${at} of=${['topics', name]} names=${tabs} label="Topic sections" />
         ${topic.data === null ? html`<${Empty} live=${topic} />` : html`<${Failure} error=${topic.error} />`}
-        ${topic.data && at === 'records' && html`<${Records} key=${topic.data.id} topic=${topic.data} route=${route} round=${round} mayProduce=${mayWrite && may.anyTopic('write')} />`}
+        ${topic.data && at === 'records' && html`<${Records} key=${topic.data.id} topic=${topic.data} route=${route} round=${round} mayProduce=${mayWrite && may.anyTopic('write')} onProduced=${onProduced} />`}
         ${topic.data && at === 'keys' && html`<${Keys} key=${topic.data.id} topic=${topic.data} route=${route} round=${round} mayChange=${mayWrite && may.topic('write')} />`}
         ${at === 'partitions' && blocked.length > 0 && html`<${BlockedPartitions} blocked=${blocked} />`}
         ${topic.data && at === 'partitions' && html`<${Partitions} topic=${topic.data} counts=${counts} mayRead=${may.topic('read')} />`}
         ${at === 'partitions' && html`<${Tiering} tiering=${tiering} />`}
         ${topic.data && at === 'consumers' && html`<${Consumers} name=${name} cluster=${cluster} mayListGroups=${may.cluster('describe')} />`}
         ${topic.data && at === 'settings' && html`<${Settings} topic=${topic.data} may=${may} changed=${topic.reload} />`}
-        ${shown === 'produce' && html`<${Produce} topic=${name} partitions=${topic.data.partitions.length} close=${close} />`}
+        ${shown === 'produce' && html`<${Produce} topic=${name} partitions=${topic.data.partitions.length} close=${close} onProduced=${onProduced} />`}
         ${
             shown === 'delete' &&
             html`<${Guarded} title="Delete this topic and all its records?" action="Delete" name=${name} method="DELETE" url=${`v1/topics/${path(name)}`}

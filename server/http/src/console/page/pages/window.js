@@ -23,6 +23,13 @@ function read(text) {
     return new Map(pairs.map((pair) => /** @type {[number, number]} */ (pair.split(':').map(Number))));
 }
 
+/** Returns the offset at which a page was asked to begin in a partition, if it was given one.
+ * @param {Wanted} wanted @param {number} partition @returns {number | undefined} */
+export function wantedStart({ from, before, after }, partition) {
+    if (before !== '' || after !== '') return read(after).get(partition);
+    return /^\d+$/.test(from) ? Number(from) : undefined;
+}
+
 /** @param {Wanted} wanted */
 const isBackwards = ({ from, before, after }) => before !== '' || (after === '' && from === 'latest');
 
