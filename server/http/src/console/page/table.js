@@ -7,6 +7,8 @@ import { html, useEffect, useRef, useState } from './html.js';
 const ALL_DRAWN_MAX = 150;
 /** Rows drawn beyond each edge of what is in sight. */
 const BEYOND = 20;
+/** The height of a row that has not been drawn yet, in pixels. */
+const ROW_HEIGHT = 34;
 
 /** @template Row
  * @typedef {{ name: string, of: (row: Row) => any, sort?: (row: Row) => string | number | null, number?: boolean,
@@ -19,26 +21,33 @@ const BEYOND = 20;
 export function Table({ label, columns, rows, keyOf, first = [0, false] }) {
     const [[by, isDown], setOrder] = useState(first);
     const box = useRef(/** @type {HTMLElement | null} */ (null));
-    const [sight, setSight] = useState({ top: 0, height: 900, row: 34 });
+    const [sight, setSight] = useState({ top: 0, height: 900 });
+    // Rows whose text wraps are higher than others, so a spacer is as high as its rows were when they were last drawn.
+    const measured = useRef(/** @type {Map<string | number, number>} */ (new Map()));
     const look = () => {
-        const at = box.current;
-        const row = at?.querySelector('tbody tr:not(.spacer)');
-        if (!at || !row) return;
-        const next = { top: at.scrollTop, height: at.clientHeight, row: row.getBoundingClientRect().height || 34 };
+        const next = { top: box.current?.scrollTop ?? 0, height: box.current?.clientHeight ?? 0 };
         setSight((before) => (before.top === next.top && before.height === next.height ? before : next));
     };
-    useEffect(look, [rows.length]);
 
     const column = columns[by] ?? columns[0];
     const sorted = column.sort ? [...rows].sort(order(column.sort, isDown)) : rows;
-    let [from, to] = [0, sorted.length];
-    if (sorted.length > ALL_DRAWN_MAX) {
-        from = Math.max(0, Math.floor(sight.top / sight.row) - BEYOND);
-        to = Math.min(sorted.length, from + Math.ceil(sight.height / sight.row) + 2 * BEYOND);
-    }
-    const spacer = (/** @type {number} */ missing, /** @type {string} */ key) =>
-        missing > 0 &&
-        html`<tr class="spacer" key=${key} aria-hidden="true"><td colspan=${columns.length} style=${{ height: `${missing * sight.row}px` }}></td></tr>`;
+    const isWindowed = sorted.length > ALL_DRAWN_MAX;
+    /** The top of each row, and the bottom of the last. */
+    const tops = [0];
+    for (const row of sorted) tops.push(tops[tops.length - 1] + (measured.current.get(keyOf(row)) ?? ROW_HEIGHT));
+    const rowAt = (/** @type {number} */ y) => tops.findLastIndex((top) => top <= y);
+    const from = isWindowed ? Math.max(0, rowAt(sight.top) - BEYOND) : 0;
+    const to = isWindowed ? Math.min(sorted.length, rowAt(sight.top + sight.height) + BEYOND) : sorted.length;
+    useEffect(() => {
+        if (!isWindowed) return;
+        if (measured.current.size > 2 * sorted.length) measured.current = new Map(sorted.map((row, at) => [keyOf(row), tops[at + 1] - tops[at]]));
+        const drawn = box.current?.querySelectorAll('tbody tr:not(.spacer)');
+        drawn?.forEach((row, at) => measured.current.set(keyOf(sorted[from + at]), row.getBoundingClientRect().height));
+    });
+    useEffect(look, [rows.length]);
+
+    const spacer = (/** @type {number} */ height, /** @type {string} */ key) =>
+        height > 0 && html`<tr class="spacer" key=${key} aria-hidden="true"><td colspan=${columns.length} style=${{ height: `${height}px` }}></td></tr>`;
     const heads = columns.map((each, index) => {
         const is = by === index && each.sort;
         const turn = () => setOrder([index, by === index ? !isDown : each.number === true]);
@@ -52,10 +61,10 @@ export function Table({ label, columns, rows, keyOf, first = [0, false] }) {
             ${columns.map((each) => html`<td class=${`${each.number ? 'number' : ''} ${each.kind ?? ''}`}>${cell(each, row)}</td>`)}
         </tr>`,
     );
-    return html`<div class=${sorted.length > ALL_DRAWN_MAX ? 'table windowed' : 'table'} ref=${box} onScroll=${look} tabindex="0" role="region" aria-label=${label}>
+    return html`<div class=${isWindowed ? 'table windowed' : 'table'} ref=${box} onScroll=${look} tabindex="0" role="region" aria-label=${label}>
         <table aria-rowcount=${sorted.length + 1}>
             <thead><tr>${heads}</tr></thead>
-            <tbody>${spacer(from, 'above')}${body}${spacer(sorted.length - to, 'below')}</tbody>
+            <tbody>${spacer(tops[from], 'above')}${body}${spacer(tops[sorted.length] - tops[to], 'below')}</tbody>
         </table>
     </div>`;
 }
