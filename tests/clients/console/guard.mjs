@@ -74,7 +74,7 @@ async function settings(page, base, inspect) {
     await closed(page);
     assert.equal((await topic()).partitions.length, 2);
 
-    for (const [name, value, invalid] of [['retention.ms', '3600000', 'soon'], ['cleanup.policy', 'compact', 'shred']]) {
+    for (const [name, value, invalid] of [['retention.ms', '3600000', '-77'], ['cleanup.policy', 'compact', 'shred']]) {
         const before = await setting(name);
         await open(page, url, 'mails', `Change ${name}`);
         for (const text of [value, invalid, value]) {

@@ -77,7 +77,7 @@ const SOURCES: &[(&str, &[u8])] = files! {
     "pages/transactions.js" "pages/what-if.js" "pages/window.js"
     "renderer/dom.js" "renderer/hooks.js" "renderer/template.js" "renderer/tree.js"
     "failover.js" "fields.js" "match.js" "probe.js" "pages/record-columns.js" "pages/record-consumers.js"
-    "pages/produce-target.js"
+    "input.js" "pages/produce-target.js"
 };
 
 static FILES: LazyLock<Vec<(&str, Asset)>> = LazyLock::new(|| {

@@ -29,8 +29,14 @@ const namesOf = (path) =>
     path.startsWith('/') ? path.split('/').slice(1).map((name) => name.replaceAll('~1', '/').replaceAll('~0', '~')) : path.split('.');
 
 /** @param {string[]} names @returns {string} */
-const pathOf = (names) =>
-    names.some((name) => /^$|[./]/.test(name)) ? names.map((name) => `/${name.replaceAll('~', '~0').replaceAll('/', '~1')}`).join('') : names.join('.');
+const pointerOf = (names) => names.map((name) => `/${name.replaceAll('~', '~0').replaceAll('/', '~1')}`).join('');
+
+/** Returns a path as a JSON pointer.
+ * @param {string} path @returns {string} */
+export const toPointer = (path) => pointerOf(namesOf(path));
+
+/** @param {string[]} names @returns {string} */
+const pathOf = (names) => (names.some((name) => /^$|[./]/.test(name)) ? pointerOf(names) : names.join('.'));
 
 /** @param {unknown} value @returns {string | null} */
 const textOf = (value) => (typeof value === 'string' || value === null ? value : stringify(value));

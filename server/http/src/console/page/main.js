@@ -60,20 +60,42 @@ function Page({ name, route, cluster, health, may }) {
     return html`<${loaded.view} route=${route} cluster=${cluster} health=${health} may=${may} />`;
 }
 
+/** Returns the login that the two fields mean. A pasted token can come with quotes, white space or its scheme, and in either field.
+ * @param {string} user @param {string} secret @returns {{ user: string, password: string } | { token: string }} */
+function loginOf(user, secret) {
+    if (user.trim() !== '' && secret !== '') return { user, password: secret };
+    const token = (secret || user).trim().replace(/^["'“](.*)["'”]$/s, '$1').replace(/^(authorization:\s*)?bearer\s+/i, '').replace(/\s/g, '');
+    // Ottla's own tokens have this prefix, and those of an identity provider are JWTs.
+    if (!/^ottla_|^ey.*\..*\./.test(token)) throw new Error('Enter both a user and a password, or a token, which starts with ottla_ or is a JWT.');
+    const [stray] = /[^\w.~+/=-]/u.exec(token) ?? [];
+    if (stray) throw new Error(`A token cannot contain “${stray}”. Copy it again, and in full.`);
+    return { token };
+}
+
+/** Adds to a refusal what the broker cannot know.
+ * @param {Error} error @param {string} user @param {string} password @returns {Error} */
+function explainRefusal(error, user, password) {
+    if (user.trim() === '' || password === '') return error;
+    let cause = '';
+    if (user !== user.trim() || password !== password.trim()) cause = 'The user or the password starts or ends with a space.';
+    if (/ottla_|\bey.*\..*\./.test(password)) cause = 'To log in with a token, leave the user empty.';
+    return cause === '' ? error : new Error(`${error.message}. ${cause}`, { cause: error });
+}
+
 function Login({ close }) {
     const [user, setUser] = useState('');
     const [password, setPassword] = useState('');
     const run = async () => {
-        logIn(user === '' ? { token: password } : { user, password });
+        logIn(loginOf(user, password));
         try {
             await call('GET', 'v1/brokers');
         } catch (error) {
             logIn(null);
-            throw error;
+            throw explainRefusal(/** @type {Error} */ (error), user, password);
         }
         location.reload();
     };
-    return html`<${Action} title="Log in" action="Log in" run=${run} close=${close} disabled=${password === ''}>
+    return html`<${Action} title="Log in" action="Log in" run=${run} close=${close} disabled=${user === '' && password === ''}>
         <${Field} label="User (leave empty to use a token)" value=${user} set=${setUser} autocomplete="username" autofocus />
         <${Field} label="Password or token" value=${password} set=${setPassword} type="password" autocomplete="current-password" />
         <p class="faint">Your credentials are kept until you close this tab.</p>

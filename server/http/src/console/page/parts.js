@@ -73,7 +73,7 @@ export function Action({ title, action, run, close, danger = false, name, dismis
     // State reaches the button only with the next render, which a second event can precede.
     const isRunning = useRef(false);
     const isDone = state.said !== '' && state.input === input;
-    const waits = state.busy || isDone || disabled || (name !== undefined && typed !== name);
+    const waits = state.busy || isDone || disabled || (name !== undefined && typed.trim() !== name.trim());
     const submit = async (/** @type {Event} */ event) => {
         event.preventDefault();
         if (waits || isRunning.current) return;

@@ -5,7 +5,8 @@ import { mayWrite, path } from '../api.js';
 import { Chart } from '../chart.js';
 import { ago, count, plural, short, span } from '../format.js';
 import { Unknown } from '../health.js';
-import { html, useState } from '../html.js';
+import { html, useMemo, useState } from '../html.js';
+import { readCount, readInstant, tryRead } from '../input.js';
 import { useLive } from '../live.js';
 import { Empty, Failure, Field, Pill } from '../parts.js';
 import { Denied, usePermissions } from '../permissions.js';
@@ -43,14 +44,17 @@ function Reset({ name, offsets, close, changed }) {
     const topics = Object.fromEntries(offsets.map((/** @type {any} */ it) => [it.topic, `${it.topic}, all partitions`]));
     const isNumber = kind === 'offset' || kind === 'shift';
     const needs = isNumber || kind === 'timestamp';
-    const to = needs ? { [kind]: isNumber ? Number(value) : value } : kind;
+    // A time such as `2 h ago` is read once, so that the preview stays the same.
+    const read = useMemo(() => tryRead((text) => (isNumber ? readCount(text) : readInstant(text)), value), [kind, value]);
+    const to = needs ? { [kind]: read.value } : kind;
     const [topic, partition] = place.split('/');
     const where = partition === undefined ? { topics: [topic] } : { partitions: [{ topic, partition: Number(partition) }] };
     return html`<${Guarded} title="Reset offsets" action="Reset" name=${name} method="POST" url=${`v1/groups/${path(name)}/reset`}
-        body=${place === '' ? { to } : { to, ...where }} disabled=${offsets.length === 0 || (needs && value === '')} isEager details=${newOffsets}
+        body=${place === '' ? { to } : { to, ...where }} disabled=${offsets.length === 0 || (needs && read.error !== null)} isEager details=${newOffsets}
         pinned=${(/** @type {import('./guard.js').Preview} */ preview) => ({ to: { previewed: preview.offsets } })} done=${changed} close=${close}>
         <${Field} label="Reset to" value=${kind} set=${setKind} options=${TARGETS} />
-        ${needs && html`<${Field} label=${kind === 'timestamp' ? 'Time (RFC 3339)' : 'Number'} value=${value} set=${setValue} placeholder=${kind === 'timestamp' ? new Date().toISOString() : '0'} />`}
+        ${needs && html`<${Field} label=${kind === 'timestamp' ? 'Time' : 'Number'} value=${value} set=${setValue} placeholder=${kind === 'timestamp' ? '2027-01-31 08:00, or 2 h ago' : '0'} />`}
+        ${needs && value !== '' && read.error && html`<p class="bad">${read.error.message}</p>`}
         <${Field} label="Partitions" value=${place} set=${setPlace} options=${{ '': 'All that the group has consumed', ...topics, ...places }} />
     </${Guarded}>`;
 }

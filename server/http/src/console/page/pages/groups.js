@@ -17,7 +17,7 @@ function Groups({ route, cluster, health, may }) {
     const filter = route.query.get('filter') ?? '';
     const lags = activity.data ? byGroup(activity.data) : new Map();
     const rows = (groups.data?.groups ?? []).filter((/** @type {any} */ it) =>
-        it.group.toLowerCase().includes(filter.toLowerCase()),
+        it.group.toLowerCase().includes(filter.trim().toLowerCase()),
     );
     const lag = (/** @type {'records' | 'seconds'} */ field) => (/** @type {any} */ it) => lags.get(it.group)?.[field] ?? null;
     const seconds = (/** @type {any} */ it) => (lag('seconds')(it) === null ? '–' : span(lag('seconds')(it)));

@@ -4,6 +4,7 @@
 import { call } from '../api.js';
 import { DELIVER_AT, deliveryTime, due } from '../delivery-time.js';
 import { html, useRef, useState } from '../html.js';
+import { readInstant } from '../input.js';
 import { Action, Field } from '../parts.js';
 import { jsonOf, useRecordField } from './produce-field.js';
 import { targetOf } from './produce-target.js';
@@ -28,13 +29,6 @@ function headerOf(line) {
     return { name: line.slice(0, at).trim(), value: line.slice(at + 1).trim() };
 }
 
-/** Formats a time for a `datetime-local` field. It rounds up to a second, so that a copy is not delivered early.
- * @param {number} ms */
-function localInput(ms) {
-    const at = Math.ceil(ms / 1000) * 1000;
-    return new Date(at - new Date(at).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
-}
-
 /** Says that a copy does not inherit the delivery time of its original.
  * @param {{ at: number, keep: () => void }} props */
 const OriginalTime = ({ at, keep }) =>
@@ -44,7 +38,8 @@ const OriginalTime = ({ at, keep }) =>
 /** @param {{ topic: string, record?: Record, partitions?: number, close: () => void, onProduced?: () => void }} props
  *     `onProduced` is called when the dialog closes, if it may have appended a record. Reloading the page earlier could remove the dialog. */
 export function Produce({ topic, record, partitions, close, onProduced }) {
-    const [to, setTo] = useState(topic);
+    const [typedTopic, setTo] = useState(topic);
+    const to = typedTopic.trim();
     const [partition, setPartition] = useState('');
     const key = useRecordField('key', to, record);
     const value = useRecordField('value', to, record);
@@ -53,7 +48,7 @@ export function Produce({ topic, record, partitions, close, onProduced }) {
     const [headers, setHeaders] = useState(copiedHeaders.map(lineOf).join('\n'));
     const [deliverAt, setDeliverAt] = useState('');
     // After a lost response, the browser or the user sends the request again, perhaps after an edit that was taken back.
-    const unconfirmed = useRef(/** @type {Map<string, import('./produce-target.js').Target>} */ (new Map())).current;
+    const unconfirmed = useRef(/** @type {Map<string, import('./produce-target.js').Target & { body: unknown }>} */ (new Map())).current;
     const hasSent = useRef(false);
     const leave = () => {
         close();
@@ -67,12 +62,13 @@ export function Produce({ topic, record, partitions, close, onProduced }) {
             headers: headers.split('\n').map((line) => line.trim()).filter(Boolean).map(headerOf),
         };
         if (partition !== '') made.partition = Number(partition);
-        if (deliverAt !== '') made.deliver_at = new Date(deliverAt).toISOString();
-        const content = JSON.stringify([to, made]);
-        const target = unconfirmed.get(content) ?? (await targetOf(to, made));
-        unconfirmed.set(content, target);
+        const content = JSON.stringify([to, made, deliverAt]);
+        // A time such as `in 2 h` is read once, because a retry must have the same body.
+        if (deliverAt.trim() !== '') made.deliver_at = readInstant(deliverAt);
+        const { url, ...request } = unconfirmed.get(content) ?? { ...(await targetOf(to, made)), body: { records: [made] } };
+        unconfirmed.set(content, { url, ...request });
         hasSent.current = true;
-        const answer = await call('POST', target.url, { body: { records: [made] }, headers: target.headers });
+        const answer = await call('POST', url, request);
         const [written] = answer.offsets;
         if (written.message) throw new Error(written.message);
         unconfirmed.delete(content);
@@ -82,7 +78,7 @@ export function Produce({ topic, record, partitions, close, onProduced }) {
     return html`<${Action} title=${record ? 'Produce this record again' : 'Produce a record'} action="Produce" run=${run} close=${leave}
         input=${input} again="Send another copy …" disabled=${key.isLoading || value.isLoading}>
         <div class="row">
-            <${Field} label="Topic" value=${to} set=${setTo} autocomplete="off" />
+            <${Field} label="Topic" value=${typedTopic} set=${setTo} autocomplete="off" />
             <${Field} label="Partition" type="number" min="0" max=${partitions && partitions - 1} placeholder="by key" value=${partition} set=${setPartition} />
         </div>
         <div class="row">
@@ -92,8 +88,8 @@ export function Produce({ topic, record, partitions, close, onProduced }) {
         <${Field} label="Value" rows="8" value=${value.text} set=${value.setText} disabled=${value.format === 'none'} autofocus />
         <${Field} label="Value format (null deletes the key from a compacted topic)" value=${value.format} set=${value.setFormat} options=${value.formats} />
         <${Field} label="Headers (one per line, as name: value or as JSON)" rows="2" value=${headers} set=${setHeaders} />
-        <${Field} label="Delivery time for queues (local time; empty for at once)" type="datetime-local" step="1" max="9999-12-31T23:59:59"
+        <${Field} label="Delivery time for queues (local time; empty for at once)" placeholder="2027-01-31 08:00, or in 2 h" autocomplete="off"
             value=${deliverAt} set=${setDeliverAt} />
-        ${originalTime !== null && deliverAt === '' && html`<${OriginalTime} at=${originalTime} keep=${() => setDeliverAt(localInput(originalTime))} />`}
+        ${originalTime !== null && deliverAt === '' && html`<${OriginalTime} at=${originalTime} keep=${() => setDeliverAt(new Date(originalTime).toISOString())} />`}
     </${Action}>`;
 }

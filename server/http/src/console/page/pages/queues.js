@@ -71,7 +71,7 @@ function List({ filter }) {
     const live = useLive('v1/queues', REFRESH_MS);
     /** @type {Summary[]} */
     const queues = live.data?.queues ?? [];
-    const rows = queues.filter((it) => it.name.toLowerCase().includes(filter.toLowerCase()));
+    const rows = queues.filter((it) => it.name.toLowerCase().includes(filter.trim().toLowerCase()));
     const none = html`There are no queues to show. Create one with <code>ottla queue create</code>, or start a Kafka share consumer.`;
     return html`
         <div class="head"><h1>Queues</h1>

@@ -3,7 +3,8 @@
 
 import { get, getRecords, path } from '../api.js';
 import { count, plural } from '../format.js';
-import { html, useEffect, useState } from '../html.js';
+import { html, useEffect, useRef, useState } from '../html.js';
+import { readCount, readInstant, tryRead } from '../input.js';
 import { Empty, Failure, Field } from '../parts.js';
 import { change, href } from '../route.js';
 import { stableEnd } from './gaps.js';
@@ -109,13 +110,28 @@ function Page({ topic, query, round, mayProduce, onProduced }) {
  * @param {{ from: string, kind: string, choose: (from: string) => void }} props */
 function Place({ from, kind, choose }) {
     const [text, setText] = useState(from.replace(/^@/, ''));
+    // The field keeps what was typed, but follows a link to another start.
+    const typed = useRef(from);
+    useEffect(() => {
+        if (from !== typed.current) setText(from.replace(/^@/, ''));
+        typed.current = from;
+    }, [from]);
+    const read = (/** @type {string} */ value) => {
+        if (kind === 'time') return `@${readInstant(value)}`;
+        if (readCount(value) < 0) throw new Error('An offset cannot be negative.');
+        return String(readCount(value));
+    };
     const set = (/** @type {string} */ value) => {
         setText(value);
-        if (kind === 'time' ? !Number.isNaN(Date.parse(value)) : /^\d+$/.test(value))
-            choose(kind === 'time' ? `@${value}` : value);
+        const start = tryRead(read, value).value;
+        if (start === undefined) return;
+        typed.current = start;
+        choose(start);
     };
-    return html`<${Field} label=${kind === 'time' ? 'Time (RFC 3339)' : 'Offset'} value=${text} set=${set}
-        onKeyDown=${(/** @type {KeyboardEvent} */ event) => event.key === 'Enter' && event.preventDefault()} />`;
+    const { error } = tryRead(read, text);
+    return html`<${Field} label=${kind === 'time' ? 'Time' : 'Offset'} value=${text} set=${set} aria-invalid=${error !== null}
+        onKeyDown=${(/** @type {KeyboardEvent} */ event) => event.key === 'Enter' && event.preventDefault()} />
+        ${error && html`<span class="bad" style=${{ order: 1, flexBasis: '100%' }}>${error.message} The list still has its previous start.</span>`}`;
 }
 
 export default function Records({ topic, route, round, mayProduce, onProduced }) {

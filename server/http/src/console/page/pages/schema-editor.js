@@ -45,7 +45,8 @@ function Outcome({ verdict }) {
 /** @param {{ subject?: string, start?: Schema, close: () => void, changed: () => void }} props
  *     Without a `subject`, the user names one. `start` is the version that the text starts from. */
 export function SchemaEditor({ subject: fixed, start, close, changed }) {
-    const [subject, setSubject] = useState(fixed ?? '');
+    const [typedSubject, setSubject] = useState(fixed ?? '');
+    const subject = fixed ?? typedSubject.trim();
     const [isNew, setNew] = useState(fixed === undefined);
     const [type, setType] = useState(start?.schemaType ?? 'AVRO');
     const [text, setText] = useState(() => editableText(start));
@@ -102,7 +103,7 @@ export function SchemaEditor({ subject: fixed, start, close, changed }) {
     return html`<${Action} title=${title} action=${isCheckOnly ? 'Check' : 'Register'} run=${isCheckOnly ? check : register} close=${close}
         disabled=${!isComplete || !(isCheckOnly || may.topic('write'))}>
         <div class="row">
-            <${Field} label="Subject" value=${subject} set=${setSubject} disabled=${!isNew} placeholder="TOPIC-value" autocomplete="off" />
+            <${Field} label="Subject" value=${typedSubject} set=${setSubject} disabled=${!isNew} placeholder="TOPIC-value" autocomplete="off" />
             <${Field} label="Type" value=${type} set=${setType} options=${TYPES} />
         </div>
         <${Field} label="Schema" rows="14" value=${text} set=${setText} spellcheck="false" />

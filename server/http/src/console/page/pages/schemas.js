@@ -80,7 +80,7 @@ function Subjects({ query }) {
     const filter = query.get('filter') ?? '';
     const areDeleted = query.has('deleted');
     const all = useLive(`subjects?deletedOnly=${areDeleted}`, REFRESH_MS);
-    const subjects = useMemo(() => (all.data ?? []).filter((it) => it.toLowerCase().includes(filter.toLowerCase())), [all.data, filter]);
+    const subjects = useMemo(() => (all.data ?? []).filter((it) => it.toLowerCase().includes(filter.trim().toLowerCase())), [all.data, filter]);
     const may = usePermissions();
     const [isAdding, setAdding] = useState(false);
     const none = areDeleted

@@ -2,8 +2,10 @@
 /** Records that are looked for. The node reads them; the page shows how far it is and what it found. */
 
 import { NoResponse, path, retrying, stream } from '../api.js';
+import { toPointer } from '../fields.js';
 import { count, size } from '../format.js';
 import { html, useEffect, useMemo, useRef, useState } from '../html.js';
+import { readInstant } from '../input.js';
 import { parse } from '../json.js';
 import { Empty, Failure, Field, Filter, Meter } from '../parts.js';
 import { change } from '../route.js';
@@ -17,9 +19,9 @@ const FIELDS = {
     contains: ['Key or value contains', 'text'],
     key: ['Key is', 'text'],
     header: ['Header is', 'name=value, or name'],
-    json: ['JSON field is', '/customer/id=17'],
-    since: ['From time', '2026-01-31T08:00:00Z'],
-    until: ['Before time', '2026-01-31T09:00:00Z'],
+    json: ['JSON field is', 'customer.id=17'],
+    since: ['From time', '2027-01-31 08:00, or 2 h ago'],
+    until: ['Before time', '2027-01-31 09:00'],
 };
 
 /** @typedef {{ scanned_records: number, scanned_bytes: number, found: number, left_records: number, offsets: string,
@@ -41,6 +43,15 @@ export const conditionsOf = (query) => Object.fromEntries([...Object.keys(FIELDS
 /** Changes to the address that remove all conditions. */
 export const NO_CONDITIONS = conditionsOf(new URLSearchParams());
 
+/** Rewrites conditions as the HTTP API takes them. A match is shown as `name: value`, so that form is accepted too.
+ * @param {Record<string, string>} draft @returns {Record<string, string>} */
+function readConditions(draft) {
+    const withEquals = (/** @type {string} */ text) => text.replace(/^([^=]*?): /, '$1=');
+    const instant = (/** @type {string} */ text) => (text.trim() === '' ? '' : readInstant(text));
+    const json = withEquals(draft.json).replace(/^[^=]+/, (path) => (path.startsWith('/') ? path : toPointer(path.trim())));
+    return { ...draft, header: withEquals(draft.header), json, since: instant(draft.since), until: instant(draft.until) };
+}
+
 /** The search box, and the other conditions on request. The address changes when the form is submitted.
  * @param {{ query: URLSearchParams, isActive: boolean, onSubmit: () => void, children: import('../parts.js').Child }} props
  *     `children` are shown beside the search box. */
@@ -54,16 +65,26 @@ export function SearchForm({ query, isActive, onSubmit, children }) {
         if (others.some(([name]) => current[name] !== '')) setExpanded(true);
     }, [JSON.stringify(current)]);
     const set = (/** @type {string} */ name) => (/** @type {string} */ value) => setDraft((before) => ({ ...before, [name]: value }));
+    const [error, setError] = useState(/** @type {Error | null} */ (null));
+    const apply = (/** @type {Record<string, string>} */ typed) => {
+        try {
+            const conditions = readConditions(typed);
+            const isEmpty = Object.keys(FIELDS).every((name) => conditions[name] === '');
+            setError(null);
+            change({ ...conditions, from: isEmpty ? null : 'search', before: null, after: null });
+            onSubmit();
+        } catch (failure) {
+            setError(/** @type {Error} */ (failure));
+        }
+    };
     const submit = (/** @type {Event} */ event) => {
         event.preventDefault();
-        const isEmpty = Object.keys(FIELDS).every((name) => draft[name] === '');
-        change({ ...draft, from: isEmpty ? null : 'search', before: null, after: null });
-        onSubmit();
+        apply(draft);
     };
     const toggleCase = () => {
         const ignore_case = draft.ignore_case === 'true' ? '' : 'true';
         set('ignore_case')(ignore_case);
-        if (isActive) change({ ...draft, ignore_case });
+        if (isActive) apply({ ...draft, ignore_case });
     };
     const used = others.filter(([name]) => draft[name] !== '').length;
     return html`<form class="fields" role="search" onSubmit=${submit}>
@@ -82,6 +103,7 @@ export function SearchForm({ query, isActive, onSubmit, children }) {
             html`<div class="row">
             ${others.map(([name, [label, placeholder]]) => html`<${Field} label=${label} placeholder=${placeholder} value=${draft[name]} set=${set(name)} />`)}</div>`
         }
+        <${Failure} error=${error} />
     </form>`;
 }
 

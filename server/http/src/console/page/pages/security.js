@@ -24,7 +24,8 @@ const OPERATIONS = {
  *     Without `existing`, the dialog creates a user. */
 function User({ existing, users, close, changed }) {
     const [isNew, setNew] = useState(existing === undefined);
-    const [name, setName] = useState(existing ?? '');
+    const [typedName, setName] = useState(existing ?? '');
+    const name = existing ?? typedName.trim();
     const [taken, setTaken] = useState(/** @type {string | null} */ (null));
     const [password, setPassword] = useState('');
     // Until the box is clicked, an existing user keeps its flag.
@@ -44,7 +45,7 @@ function User({ existing, users, close, changed }) {
         setAdmin(undefined);
     };
     return html`<${Action} title=${isNew ? 'New user' : 'Change user'} action=${isNew ? 'Create' : 'Save'} run=${run} close=${close} disabled=${name === '' || password === ''}>
-        <${Field} label="Name" value=${name} set=${setName} disabled=${!isNew} autofocus autocomplete="off" />
+        <${Field} label="Name" value=${typedName} set=${setName} disabled=${!isNew} autofocus autocomplete="off" />
         <${Field} label="New password" type="password" value=${password} set=${setPassword} autocomplete="new-password" />
         <label class="check"><input type="checkbox" checked=${isAdmin} onChange=${() => setAdmin(!isAdmin)} />Administrator (all permissions)</label>
         ${isNew && taken === name && html`<${NameTaken} what="user" offer="Change this user instead" accept=${changeInstead} />`}
@@ -66,10 +67,16 @@ function NewRule({ close, changed }) {
         const operation = OPERATIONS[resource].includes(rule.operation) ? rule.operation : OPERATIONS[resource][0];
         setRule({ ...rule, resource, operation });
     };
+    // The table shows a prefix as `orders*`.
+    const setName = (/** @type {string} */ name) => setRule(/.\*\s*$/.test(name) ? { ...rule, name: name.trim().slice(0, -1), is_prefix: true } : { ...rule, name });
     const operations = Object.fromEntries(OPERATIONS[rule.resource].map((name) => [name, name]));
     const run = async () => {
-        const name = rule.resource === 'cluster' ? 'kafka-cluster' : rule.name;
-        await call('POST', 'v1/acls', { body: { add: [{ ...rule, name }] } });
+        const name = rule.resource === 'cluster' ? 'kafka-cluster' : rule.name.trim();
+        // The field starts with `User:`, and the tables show a user with or without it.
+        const typed = rule.principal.trim().replace(/^User:\s*(?=User:|Role:)/, '');
+        const principal = typed.includes(':') ? typed.replace(/:\s+/, ':') : `User:${typed}`;
+        const host = rule.host.trim().replace(/^anywhere$/, '*');
+        await call('POST', 'v1/acls', { body: { add: [{ ...rule, name, principal, host }] } });
         changed();
     };
     return html`<${Action} title="New ACL" action="Add" run=${run} close=${close} disabled=${rule.resource !== 'cluster' && rule.name === ''}>
@@ -78,7 +85,7 @@ function NewRule({ close, changed }) {
         <div class="row"><${Field} label="Permission" value=${rule.permission} set=${set('permission')} options=${{ allow: 'allow', deny: 'deny' }} />
             <${Field} label="Operation" value=${rule.operation} set=${set('operation')} options=${operations} key=${rule.resource} /></div>
         <div class="row"><${Field} label="Resource type" value=${rule.resource} set=${setResource} options=${RESOURCES} />
-            <${Field} label="Resource name" value=${rule.name} set=${set('name')} disabled=${rule.resource === 'cluster'} autocomplete="off" />
+            <${Field} label="Resource name" value=${rule.name} set=${setName} disabled=${rule.resource === 'cluster'} autocomplete="off" />
             <${Field} label="Pattern type" value=${rule.is_prefix ? 'prefix' : 'whole'} set=${(value) => setRule({ ...rule, is_prefix: value === 'prefix' })} options=${{ whole: 'literal', prefix: 'prefixed' }} /></div>
     </${Action}>`;
 }

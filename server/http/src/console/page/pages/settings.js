@@ -2,23 +2,42 @@
 /** Settings of a topic, or of all brokers, each with what it does. */
 
 import { mayWrite, path } from '../api.js';
-import { size, span } from '../format.js';
+import { duration, size } from '../format.js';
 import { html, useState } from '../html.js';
+import { readCount, readDuration, readSize, tryRead } from '../input.js';
 import { Field } from '../parts.js';
 import { Table } from '../table.js';
 import { Guarded } from './guard.js';
 
 /** @typedef {{ name: string, value: string, default: string, is_default: boolean, documentation: string }} Setting */
 
+/** Returns the kind of quantity that a setting's name implies, if any.
+ * @param {string} name @returns {{ read: (text: string) => number, write: (value: number) => string } | undefined} */
+function quantityOf(name) {
+    if (/[.-]ms$/.test(name)) return { read: readDuration, write: duration };
+    return name.includes('bytes') ? { read: readSize, write: size } : undefined;
+}
+
+/** Returns a value as the broker takes it. Plain integers stay text, because they can exceed 2^53.
+ * @param {Setting} setting @param {string} text @returns {string} */
+function readSetting(setting, text) {
+    const quantity = quantityOf(setting.name);
+    const isNumeric = quantity !== undefined || /^-?\d+$/.test(setting.default);
+    if (!isNumeric || /^-?\d*$/.test(text.trim())) return text.trim();
+    return String(tryRead(readCount, text).value ?? quantity?.read(text) ?? text.trim());
+}
+
 /** @param {{ url: string, topic?: string, setting: Setting, close: () => void, changed: () => void }} props */
 function Change({ url, topic, setting, close, changed }) {
-    const [value, setValue] = useState(setting.value);
-    const isDefault = value === setting.default;
+    const [typed, setTyped] = useState(setting.value);
+    const { value = '', error } = tryRead((text) => readSetting(setting, text), typed);
+    const isDefault = !error && value === setting.default;
     const body = { [setting.name]: isDefault ? null : value };
     const dialog = { title: setting.name, action: isDefault ? 'Reset' : 'Set', close };
     const fields = html`<p>${setting.documentation}</p>
-        <${Field} label=${`Value (default: ${setting.default === '' ? 'none' : setting.default})`} value=${value} set=${setValue} autofocus autocomplete="off" />`;
-    return html`<${Guarded} ...${dialog} name=${topic ?? setting.name} method="PATCH" url=${url} body=${body} done=${changed}>${fields}</${Guarded}>`;
+        <${Field} label=${`Value (default: ${setting.default === '' ? 'none' : setting.default})`} value=${typed} set=${setTyped} autofocus autocomplete="off" />
+        ${error ? html`<p class="bad">${error.message}</p>` : html`<p class="faint">${value === typed ? meaning({ ...setting, value }) : value}</p>`}`;
+    return html`<${Guarded} ...${dialog} name=${topic ?? setting.name} method="PATCH" url=${url} body=${body} disabled=${error !== null} done=${changed}>${fields}</${Guarded}>`;
 }
 
 function Size({ topic, close, changed }) {
@@ -44,8 +63,7 @@ function Size({ topic, close, changed }) {
 function meaning({ name, value }) {
     const number = Number(value);
     if (value === '' || !(number >= 1000) || number > Number.MAX_SAFE_INTEGER) return '';
-    if (name.endsWith('ms')) return span(number / 1000);
-    return name.includes('bytes') ? size(number) : '';
+    return quantityOf(name)?.write(number) ?? '';
 }
 
 /** @param {{ settings: Setting[], url: string, topic?: string, mayAlter: boolean, changed: () => void }} props

@@ -113,7 +113,7 @@ export default function Timeline({ route, cluster }) {
     // The browser's clock may be behind the cluster's, but an event in the far future must not hide the present.
     const to = chosenTo || Math.max(now, Math.min(live.data?.events.at(-1)?.at_ms ?? now, now + (seconds * 1000) / 2));
     const from = chosenFrom || to - seconds * 1000;
-    const filter = (query.get('filter') ?? '').toLowerCase();
+    const filter = (query.get('filter') ?? '').trim().toLowerCase();
     const has = (/** @type {Event} */ event) =>
         filter === '' || describe(event).toLowerCase().includes(filter) || event.kind.includes(filter);
     /** @type {Event[]} */

@@ -6,6 +6,7 @@ import { call, mayWrite, path } from '../api.js';
 import { count, short, size } from '../format.js';
 import { lacksQuorum, severityRank, TopicHealthLabel, Unknown } from '../health.js';
 import { html, useState } from '../html.js';
+import { readDuration } from '../input.js';
 import { useLive, usePrevious } from '../live.js';
 import { Action, Empty, Failure, Field, Filter } from '../parts.js';
 import { change, go, href } from '../route.js';
@@ -39,7 +40,8 @@ function growth(now, before, seconds) {
 }
 
 function NewTopic({ cluster, close, made }) {
-    const [name, setName] = useState('');
+    const [typedName, setName] = useState('');
+    const name = typedName.trim();
     const [partitions, setPartitions] = useState('6');
     const [replicas, setReplicas] = useState('default');
     const defaultReplicas = cluster?.brokers.length >= 3 ? 'Default (3)' : 'Default (1, later 3)';
@@ -51,7 +53,7 @@ function NewTopic({ cluster, close, made }) {
         /** @type {Record<string, string>} */
         const config = {};
         if (compacts) config['cleanup.policy'] = 'compact';
-        if (retention !== '') config['retention.ms'] = String(Number(retention) * 3_600_000);
+        if (retention !== '') config['retention.ms'] = String(readDuration(retention));
         // Only a factor that the request omits grows with the cluster.
         const factor = replicas === 'default' ? undefined : Number(replicas);
         await call('PUT', `v1/topics/${path(name)}`, {
@@ -61,11 +63,11 @@ function NewTopic({ cluster, close, made }) {
         go(href(['topics', name]));
     };
     return html`<${Action} title="New topic" action="Create" run=${run} close=${close} disabled=${name === ''}>
-        <${Field} label="Name" value=${name} set=${setName} autofocus autocomplete="off" />
+        <${Field} label="Name" value=${typedName} set=${setName} autofocus autocomplete="off" />
         <div class="row">
             <${Field} label="Partitions" type="number" min="1" max="4000" value=${partitions} set=${setPartitions} />
             <${Field} label="Replication factor" value=${replicas} set=${setReplicas} options=${{ 1: '1', 3: '3', 5: '5', default: defaultReplicas }} />
-            <${Field} label="Retention (hours)" type="number" min="1" placeholder="default" value=${retention} set=${setRetention} />
+            <${Field} label="Retention" placeholder="default, or 7 days" autocomplete="off" value=${retention} set=${setRetention} />
         </div>
         <label class="check"><input type="checkbox" checked=${compacts} onChange=${() => setCompacts(!compacts)} />Keep the last record of each key (compaction)</label>
     </${Action}>`;
@@ -87,7 +89,7 @@ function Topics({ route, cluster, may }) {
     const isOnlyUnhealthy = route.query.get('health') === 'unhealthy';
     const rows = (topics.data?.topics ?? []).filter(
         (/** @type {any} */ topic) =>
-            topic.name.toLowerCase().includes(filter.toLowerCase()) && (!isOnlyUnhealthy || unhealthy.has(topic.name)),
+            topic.name.toLowerCase().includes(filter.trim().toLowerCase()) && (!isOnlyUnhealthy || unhealthy.has(topic.name)),
     );
     const healthOf = (/** @type {any} */ topic) => {
         if (health.error) return html`<${Unknown} />`;
