@@ -52,8 +52,10 @@ function NewTopic({ cluster, close, made }) {
             throw new Error('A topic name may contain only letters, digits, _, - and dots, and must not consist only of dots.');
         /** @type {Record<string, string>} */
         const config = {};
-        if (compacts) config['cleanup.policy'] = 'compact';
-        if (retention !== '') config['retention.ms'] = String(readDuration(retention));
+        const hasRetention = retention.trim() !== '';
+        // A retention applies only if the policy includes `delete`.
+        if (compacts) config['cleanup.policy'] = hasRetention ? 'compact,delete' : 'compact';
+        if (hasRetention) config['retention.ms'] = String(readDuration(retention));
         // Only a factor that the request omits grows with the cluster.
         const factor = replicas === 'default' ? undefined : Number(replicas);
         await call('PUT', `v1/topics/${path(name)}`, {
@@ -70,6 +72,7 @@ function NewTopic({ cluster, close, made }) {
             <${Field} label="Retention" placeholder="default, or 7 days" autocomplete="off" value=${retention} set=${setRetention} />
         </div>
         <label class="check"><input type="checkbox" checked=${compacts} onChange=${() => setCompacts(!compacts)} />Keep the last record of each key (compaction)</label>
+        ${compacts && html`<p class="faint">${retention.trim() === '' ? 'Without a retention, that record is kept forever.' : 'The retention deletes that record too, once it is old enough.'}</p>`}
     </${Action}>`;
 }
 
