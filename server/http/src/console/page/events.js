@@ -16,6 +16,7 @@ const SENTENCES = {
     'topic-created': (name) => `created topic ${name}`,
     'topic-deleted': (name) => `deleted topic ${name}`,
     'move-begun': (name) => `started moving ${name}`,
+    'move-cancelled': (name) => `cancelled moving ${name}`,
     'move-ended': (name) => `finished moving ${name}`,
 };
 
