@@ -25,13 +25,15 @@ const FIELDS = {
 };
 
 /** @typedef {{ scanned_records: number, scanned_bytes: number, found: number, left_records: number, offsets: string,
- *     undecoded_records?: number, end?: string, held_back?: import('./held-back.js').HeldPartition[] }} Progress */
+ *     undecoded_records?: number, end?: string, held_back?: import('./held-back.js').HeldPartition[],
+ *     missing?: { partition: number, message: string }[] }} Progress */
 
 /** The fields of the progress that add up over the requests of one search. */
 const TOTALS = ['scanned_records', 'scanned_bytes', 'found', 'undecoded_records'];
 const ENDS = {
     all: 'search complete',
     withheld: 'the withheld records were not searched',
+    partial: 'search incomplete',
     found: 'paused at the limit of matches',
     shutting_down: 'the node is shutting down',
 };
@@ -123,7 +125,7 @@ export default function Search({ topic, query, round, mayProduce, onProduced }) 
         const earlier = reached.current;
         const said = Object.entries(conditions).filter(([, value]) => value !== '');
         const left = FOUND_MAX - ((earlier?.found ?? 0) % FOUND_MAX);
-        const wanted = new URLSearchParams([...said, ['max_found', String(left)], ['decode', 'schema']]);
+        const wanted = new URLSearchParams([...said, ['max_found', String(left)], ['decode', 'schema'], ['partial', 'true']]);
         const partition = query.get('partition') ?? '';
         if (earlier || partition !== '') wanted.set('offsets', earlier?.offsets ?? `${partition}:earliest`);
         let isComplete = false;
@@ -171,10 +173,16 @@ export default function Search({ topic, query, round, mayProduce, onProduced }) 
     return html`
         <${Failure} error=${state.error} />
         ${round !== firstRound && html`<p class="notice">These results lack what you have produced since. Search again to include it.</p>`}
+        ${
+            progress?.missing &&
+            html`<div class="notice bad" role="alert">${progress.missing.map(
+                (it) => html`<div>Partition ${it.partition} could not be searched, so its matches may be missing: ${it.message}</div>`,
+            )}</div>`
+        }
         <${HeldBack} partitions=${progress?.held_back} />
         <div class="tools">
             ${state.busy && html`<button onClick=${() => running.current.abort()}>Stop</button>`}
-            ${!state.busy && progress?.end !== 'all' && (progress || !state.error || state.error instanceof NoResponse) && html`<button onClick=${begin}>Continue</button>`}
+            ${!state.busy && progress?.end !== 'all' && (progress || !state.error || state.error instanceof NoResponse) && html`<button onClick=${begin}>${progress?.end === 'partial' ? 'Search the missing partitions' : 'Continue'}</button>`}
             ${progress && html`<${Meter} part=${total === 0 ? 1 : progress.scanned_records / total} label="Records scanned" />`}
             <span role="status">${summary}</span>
             ${progress?.undecoded_records && html`<span class="warn">${count(progress.undecoded_records)} not decoded, searched as bytes</span>`}
