@@ -23,6 +23,40 @@ const TARGETS = {
     offset: 'Specific offset',
 };
 
+/** The broker's verdicts on a consumer, the worst first: a label, a tone and an explanation.
+ * @type {Record<string, [string, string, string]>} */
+const PROGRESS = {
+    stuck: ['stuck', 'bad', 'Records are waiting, and a member’s offset has not moved. Look for a hung consumer or a record that keeps failing.'],
+    no_member: ['no member', 'warn', 'Records are waiting in a partition that no member reads.'],
+    falling_behind: ['too slow', 'warn', 'The group is consuming, but its lag has not shrunk in the last minute.'],
+    unknown: ['not known', 'faint', 'The coordinator has not watched the group for long enough, or a partition has no leader.'],
+    catching_up: ['catching up', 'good', 'The group is behind, and its lag is shrinking.'],
+    keeping_up: ['keeping up', 'good', 'The group reads records within seconds of their arrival.'],
+    caught_up: ['caught up', 'good', 'The group has read every record.'],
+};
+
+/** @param {string | undefined} progress */
+const verdictOf = (progress) => PROGRESS[progress ?? ''] ?? PROGRESS.unknown;
+
+/** @param {{ progress?: string }} props */
+const Progress = ({ progress }) => html`<${Pill} tone=${verdictOf(progress)[1]}>${verdictOf(progress)[0]}</${Pill}>`;
+
+/** Why the group lags. The facts are those of the partition that has waited longest among those with the group's verdict.
+ * @param {{ group: any }} props */
+function Diagnosis({ group }) {
+    const rows = group.offsets.filter((/** @type {any} */ it) => it.progress === group.progress && it.lag > 0);
+    const [worst] = rows.sort((/** @type {any} */ a, /** @type {any} */ b) => b.lag_seconds - a.lag_seconds);
+    const when = (/** @type {number | null} */ ms, /** @type {string} */ otherwise) => (ms ? ago(ms) : otherwise);
+    const facts = () => html`<dl class="pairs">
+        <dt>Partition</dt><dd>${worst.topic}/${worst.partition}${rows.length > 1 && ` and ${count(rows.length - 1)} more`}</dd>
+        <dt>Oldest unread record</dt><dd>${typeof worst.lag_seconds !== 'number' ? html`<${Unknown} />` : `${span(worst.lag_seconds)} old`}</dd>
+        ${worst.member_id !== null && html`<dt>Last poll</dt><dd>${when(worst.polled_at_ms, 'not seen; brokers see only the polls of HTTP members with server delivery')}</dd>`}
+        <dt>Last commit</dt><dd>${when(worst.committed_at_ms, 'never')}</dd>
+        ${worst.stalled_since_ms && html`<dt>At the same offset for</dt><dd>at least ${span(Math.max(0, Date.now() - worst.stalled_since_ms) / 1000)}</dd>`}</dl>`;
+    return html`<section class="card" aria-label="Progress"><div class="head"><h2>Progress</h2><${Progress} progress=${group.progress} /></div>
+        <p>${verdictOf(group.progress)[2]}</p>${worst && facts()}</section>`;
+}
+
 /** @param {import('./guard.js').Preview} preview */
 function newOffsets({ offsets, held_back: heldBack }) {
     const rows = offsets.map(
@@ -68,7 +102,6 @@ function History({ group, isStale }) {
     const points = samples.map((/** @type {any} */ sample) => ({ at: sample.at_ms, value: sample.lag_records }));
     points.push({ at: Math.max(Date.now(), points.at(-1)?.at ?? 0), value: isUnknown ? null : group.lag });
     return html`<section class="card"><h2 class="label">Records behind</h2><div class="large">${isUnknown ? html`<${Unknown} />` : count(group.lag)}</div>
-        ${!isUnknown && group.lag > 0 && samples.length > 0 && html`<p class="faint">The oldest unconsumed record has waited ${span(samples.at(-1).lag_seconds)}.</p>`}
         <${Chart} points=${points} format=${short} label="Consumer lag in records" /></section>`;
 }
 
@@ -107,9 +140,11 @@ export default function Group({ name }) {
     const columns = [
         { name: 'Topic', of: (it) => html`<a href=${href(['topics', it.topic])}>${it.topic}</a>`, sort: (it) => it.topic },
         { name: 'Partition', number: true, of: (it) => it.partition, sort: (it) => it.partition },
-        { name: 'Next offset', number: true, kind: 'optional', of: (it) => count(it.committed), sort: (it) => it.committed },
+        { name: 'Next offset', number: true, kind: 'optional', of: (it) => (it.committed === null ? 'none' : count(it.committed)), sort: (it) => it.committed },
         { name: 'End offset', number: true, kind: 'optional', of: (it) => count(it.log_end), sort: (it) => it.log_end },
         { name: 'Records behind', number: true, of: (it) => (it.lag === null ? html`<${Unknown} />` : count(it.lag)), sort: (it) => it.lag },
+        { name: 'Oldest unread', number: true, kind: 'optional', of: (it) => (it.lag > 0 && it.lag_seconds ? span(it.lag_seconds) : '–'), sort: (it) => it.lag_seconds ?? null },
+        { name: 'Progress', of: (it) => html`<${Progress} progress=${it.progress} />`, sort: (it) => Object.keys(PROGRESS).indexOf(it.progress) },
         {
             name: 'Committed',
             of: (it) => (it.committed_at_ms === null ? 'never' : ago(it.committed_at_ms)),
@@ -138,11 +173,12 @@ export default function Group({ name }) {
                 ? html`<${Empty} live=${group} />`
                 : html`
             <${Failure} error=${group.error} /><${HeldBack} partitions=${data.held_back} />
+            ${data.offsets.length > 0 && !group.error && html`<${Diagnosis} group=${data} />`}
             <${History} group=${data} isStale=${group.error !== null} /><${Members} group=${data} />
             ${
                 data.offsets.length === 0
                     ? html`<${Empty}>This group has no committed offsets yet.</${Empty}>`
-                    : html`<${Table} label="Offsets" columns=${columns} rows=${data.offsets} keyOf=${(it) => `${it.topic}/${it.partition}`} />`
+                    : html`<div class="offsets"><${Table} label="Offsets" columns=${columns} rows=${data.offsets} keyOf=${(it) => `${it.topic}/${it.partition}`} /></div>`
             }`
         }
         ${shown === 'reset' && html`<${Reset} name=${name} offsets=${data.offsets} close=${close} changed=${group.reload} />`}
