@@ -63,7 +63,7 @@ async function behindForward(page, nodes, foreign) {
         await route.fulfill({ body: text.replace(',"end":"found"', '') });
     };
     await page.route(/\/search\?/, cut, { times: 1 });
-    await page.goto(`${forward.base}/#/topics/orders/records?from=search&contains=o&since=1000`);
+    await page.goto(`${forward.base}/#/topics/orders/records?from=search&contains=o&since=2020-01-01`);
     await page.getByText(/^2 found in 2 of 2 records.*search complete/).waitFor();
 
     forward.switchTo(foreign);
