@@ -5,6 +5,7 @@ import { spawn, execFileSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { setTimeout as pause } from 'node:timers/promises';
 import { chromium } from 'playwright-core';
 
 /** A slow machine needs its time; a page that is right does not wait for it. */
@@ -14,6 +15,9 @@ const TYPES = { js: 'text/javascript', css: 'text/css', svg: 'image/svg+xml' };
 /** The browser under test: `chromium` or `firefox`. */
 const BROWSER = process.env.CONSOLE_BROWSER ?? 'chromium';
 export const isFirefox = BROWSER === 'firefox';
+
+/** Where Firefox saves downloads. */
+export const DOWNLOADS = join(tmpdir(), `ottla-console-downloads-${process.pid}`);
 
 const FIREFOX_PREFERENCES = {
     // These services would connect to other hosts. Playwright turns off the others.
@@ -47,7 +51,9 @@ async function launch() {
     if (isFirefox) {
         // Later versions of Playwright need `emulation.setMediaFeaturesOverride` of WebDriver BiDi, which Firefox ESR 153 lacks.
         const { firefox } = await import('playwright-for-firefox');
+        process.once('exit', () => rmSync(DOWNLOADS, { recursive: true, force: true }));
         return firefox.launch({
+            downloadsPath: DOWNLOADS,
             channel: 'moz-firefox',
             executablePath: browserPath('FIREFOX', ['firefox-esr', 'firefox']),
             firefoxUserPrefs: FIREFOX_PREFERENCES,
@@ -98,6 +104,31 @@ export async function api(url, method = 'GET', body) {
     return text === '' ? null : JSON.parse(text);
 }
 
+/** Waits until a condition holds.
+ * @param {() => unknown} condition */
+export async function until(condition) {
+    const deadline = Date.now() + PATIENCE;
+    while (!(await condition())) {
+        if (Date.now() > deadline) throw new Error(`timed out: ${condition}`);
+        await pause(100);
+    }
+}
+
+/** Runs `action` while the page's tab is hidden. In Firefox, another tab covers it. Playwright keeps every tab of Chromium visible,
+ * so there the page is only told that it is hidden.
+ * @param {import('playwright-core').Page} page @param {() => Promise<unknown>} action */
+export async function whileHidden(page, action) {
+    const isHidden = () => page.evaluate('document.hidden');
+    const tell = (/** @type {boolean} */ value) =>
+        page.evaluate(`Object.defineProperty(document, 'hidden', { value: ${value}, configurable: true });
+            document.dispatchEvent(new Event('visibilitychange'))`);
+    const [cover] = await (isFirefox ? Promise.all([page.context().waitForEvent('page'), page.evaluate('void open()')]) : tell(true).then(() => []));
+    await until(isHidden);
+    await action();
+    await (isFirefox ? cover.close().then(() => page.bringToFront()) : tell(false));
+    await until(async () => !(await isHidden()));
+}
+
 /** Opens a browser. `errors` collects what must not happen; `expected` are parts of messages that may.
  * @param {string | undefined} sources a folder whose files stand in for those of the binary, while one works on them */
 export async function browse(sources) {
@@ -106,7 +137,9 @@ export async function browse(sources) {
     const open = async (options = {}) => {
         const context = await browser.newContext({ viewport: { width: 1280, height: 860 }, ...options, ...(isFirefox && { permissions: [] }) });
         // Firefox cannot emulate a colour scheme, so the console's own setting selects it.
-        if (isFirefox && options.colorScheme) await context.addInitScript(`localStorage.setItem('ottla-theme', '${options.colorScheme}')`);
+        if (isFirefox && options.colorScheme) {
+            await context.addInitScript(`if (location.host) localStorage.setItem('ottla-theme', '${options.colorScheme}')`);
+        }
         const page = await context.newPage();
         page.setDefaultTimeout(PATIENCE);
         page.on('pageerror', (error) => errors.push(`${page.url()}: ${error.stack}`));

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { api } from './browser.mjs';
 import { startNode } from './node.mjs';
+import { loseResponse } from './steps.mjs';
 
 /** @typedef {import('playwright-core').Page} Page
  * @typedef {(page: Page, name: string) => Promise<void>} Inspect checks the page that is currently shown */
@@ -65,7 +66,7 @@ async function settings(page, base, inspect) {
     const url = `${base}/#/topics/mails/settings`;
 
     await open(page, url, 'mails', 'Partitions and replicas …');
-    await page.getByLabel('Partitions (can only increase)').fill('2');
+    for (const text of ['', '2']) await page.getByLabel('Partitions (can only increase)').fill(text);
     await button(page, 'Change').click();
     await alerted(page, 'queue mailer is ordered by key, and new jobs of topic mails could overtake 10 unfinished jobs');
     await inspect(page, 'more partitions');
@@ -155,7 +156,7 @@ async function groupChanges(page, base, inspect) {
     await button(page, 'Reset').click();
     await previewed(12, 10);
     assert.equal(await offset(), 12, 'the reset replaced an offset that its preview did not show');
-    await page.route('**/reset?confirm=*', (route) => route.fetch().then(() => route.abort()), { times: 1 });
+    await loseResponse(page, '/reset?confirm=');
     await button(page, 'Reset').click();
     await alerted(page, 'The change may or may not have been made.');
     assert.equal(await offset(), 10);

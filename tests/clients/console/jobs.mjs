@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { api } from './browser.mjs';
 import { startNode } from './node.mjs';
+import { alterResponse } from './steps.mjs';
 
 /** @typedef {import('playwright-core').Page} Page
  * @typedef {(page: Page, name: string) => Promise<void>} Inspect checks the page that is currently shown */
@@ -78,12 +79,12 @@ async function listAndChange(page, base, inspect) {
     await page.getByRole('img', { name: /^Backlog .* peak 60$/ }).waitFor();
     await inspect(page, 'scheduled jobs');
 
-    const withUnknownResult = async (route) => {
-        const { results } = await (await route.fetch()).json();
+    const withUnknownResult = async (response) => {
+        const { results } = await response.json();
         results[0].status = 'unknown';
-        await route.fulfill({ json: { results } });
+        return Response.json({ results });
     };
-    await page.route('**/scheduled/cancel', withUnknownResult, { times: 1 });
+    await alterResponse(page, '/scheduled/cancel', withUnknownResult);
     await button(page, 'Cancel all with this key …').click();
     await button(page, 'Cancel these jobs').click();
     await page.getByRole('alert').filter({ hasText: /1 job is in an unknown state.*2 jobs: each is cancelled/ }).waitFor();

@@ -77,7 +77,10 @@ export async function layout(browser, ottla, inspect) {
         for (const width of [390, 1440]) {
             const page = await browser.open({ viewport: { width, height: 900 } });
             // The test does not wait for the transaction to grow old.
-            await page.route(/\/v1\/cluster\/health(\/topics)?$/, (route) => route.continue({ url: `${route.request().url()}?transaction_age_ms=0` }));
+            await page.addInitScript(() => {
+                const original = fetch;
+                globalThis.fetch = (url, request) => original(url.replace(/^v1\/cluster\/health(\/topics)?$/, '$&?transaction_age_ms=0'), request);
+            });
             await page.goto(`${base}/#/overview`);
             await page.getByText('1 partition blocked by an old open transaction').waitFor();
             await page.getByRole('link', { name: QUEUE }).waitFor();

@@ -9,6 +9,23 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { api, PATIENCE } from './browser.mjs';
 
+/** Runs tests one after the other, each with its own page, against one node. Requests may be refused or cut off in them.
+ * @param {any} browser @param {string} ottla @param {((page: import('playwright-core').Page, base: string) => Promise<void>)[]} tests
+ * @param {object} [options] those of the browser's context */
+export async function onOneNode(browser, ottla, tests, options) {
+    const { base, stop } = await startNode(ottla);
+    const known = browser.errors.length;
+    try {
+        for (const test of tests) {
+            const page = await browser.open(options);
+            await test(page, base).finally(() => page.context().close());
+        }
+    } finally {
+        await stop();
+    }
+    browser.errors.push(...browser.errors.splice(known).filter((error) => !error.includes('Failed to load resource')));
+}
+
 /** Starts `ottla server`, and returns its URL once it has registered as a broker. */
 export async function startNode(ottla, ...flags) {
     const data = mkdtempSync(join(tmpdir(), 'ottla-console-'));

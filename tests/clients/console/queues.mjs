@@ -75,7 +75,8 @@ async function shownWhereGroupsAre(page, base, inspect) {
         await page.goto(`${base}/#/topics/${topic}/settings`);
         await page.getByRole('heading', { name: topic }).waitFor();
         await button(page, 'Partitions and replicas …').click();
-        await page.getByLabel('Partitions (can only increase)').fill('2');
+        // In Firefox, Playwright appends to a number field instead of replacing its text.
+        for (const text of ['', '2']) await page.getByLabel('Partitions (can only increase)').fill(text);
         await button(page, 'Change').click();
     };
     await addPartition('reminders');

@@ -1,15 +1,28 @@
 // Tests of the record browser: its controls, copying and downloading, and its layout. test.mjs runs them.
 
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
-import { api, PATIENCE } from './browser.mjs';
+import { readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
+import { join } from 'node:path';
+import { api, DOWNLOADS, isFirefox, PATIENCE, until } from './browser.mjs';
 import { HOSTILE } from './seed.mjs';
 
 const button = (page, name) => page.getByRole('button', { name, exact: true });
 const rows = (page) => page.getByRole('button', { name: /^Record/ });
 
+/** Takes the file out of Firefox's folder, because Playwright does not report its download of a blob. */
+async function takeDownload() {
+    // Firefox reserves the name with an empty file, and renames a `.part` file to it.
+    const complete = () => readdirSync(DOWNLOADS).find((name) => !name.endsWith('.part') && statSync(join(DOWNLOADS, name), { throwIfNoEntry: false })?.size > 0);
+    await until(complete);
+    const name = complete();
+    const bytes = readFileSync(join(DOWNLOADS, name));
+    rmSync(join(DOWNLOADS, name));
+    return { name, bytes };
+}
+
 /** Clicks a button and returns the name and the bytes of the file that it downloads. */
 export async function download(page, name) {
+    if (isFirefox) return button(page, name).click().then(takeDownload);
     const [file] = await Promise.all([page.waitForEvent('download'), button(page, name).click()]);
     return { name: file.suggestedFilename(), bytes: readFileSync(await file.path()) };
 }

@@ -4,9 +4,8 @@ import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { setTimeout as pause } from 'node:timers/promises';
 import { promisify } from 'node:util';
-import { api, cluster, PATIENCE } from './browser.mjs';
+import { api, cluster, until } from './browser.mjs';
 
 /** A broker that is back has saved its traffic, so only a gap in the history is grey. */
 async function ratesAcrossRestarts(page) {
@@ -26,13 +25,6 @@ export async function timeline(browser, ottla, accessible, pictures) {
     const demo = await cluster(ottla);
     const fault = (...args) => promisify(execFile)(ottla, ['demo', ...args, '--data', demo.data]);
     const file = (id) => join(demo.data, `node-${id}`, 'events');
-    const until = async (condition) => {
-        const deadline = Date.now() + PATIENCE;
-        while (!(await condition())) {
-            assert(Date.now() < deadline, `timed out: ${condition}`);
-            await pause(100);
-        }
-    };
     try {
         const base = `http://${demo.nodes[2].http}`;
         await fault('kill', '3');
