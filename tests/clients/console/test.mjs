@@ -12,12 +12,15 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { api, browse, cluster, PATIENCE } from './browser.mjs';
+import { exactBytes } from './bytes.mjs';
 import { failover, securedFailover } from './failover.mjs';
 import { guardedChanges } from './guard.mjs';
 import { failedBroker, fullDisk, lostQuorum, memberIdentities, steadyRates, unreplicatedPartitions } from './health.mjs';
 import { scheduledJobs } from './jobs.mjs';
 import { keyLookup } from './keys.mjs';
+import { groupProgress } from './lag.mjs';
 import { layout } from './layout.mjs';
+import { leaderlessPartition } from './outage.mjs';
 import { restrictedUser } from './permissions.mjs';
 import { queues } from './queues.mjs';
 import { recordList } from './record-list.mjs';
@@ -25,10 +28,14 @@ import { recordTools } from './records.mjs';
 import { renderer } from './renderer.mjs';
 import { schemaChanges } from './schema-changes.mjs';
 import { decodedRecords } from './schemas.mjs';
+import { scrolling } from './scrolling.mjs';
 import { HOSTILE, seed, traffic } from './seed.mjs';
+import { staleness } from './staleness.mjs';
 import { subjects } from './subjects.mjs';
+import { submissions } from './submissions.mjs';
 import { timeline } from './timeline.mjs';
 import { transactions } from './transactions.mjs';
+import { pastedNamesAndTokens, printedValues } from './values.mjs';
 import { renewedVerdicts, whatIf } from './what-if.mjs';
 
 const { values, positionals } = parseArgs({
@@ -73,7 +80,15 @@ const INDEPENDENT = {
     scheduledJobs,
     guardedChanges,
     transactions,
+    submissions,
+    exactBytes,
+    staleness,
+    scrolling,
+    printedValues,
+    groupProgress,
+    leaderlessPartition,
     layout,
+    login,
 };
 
 const failures = [];
@@ -95,7 +110,6 @@ try {
 } finally {
     await browser.close();
 }
-if (!values.only) await login();
 failures.push(...browser.errors);
 finish();
 
@@ -348,6 +362,7 @@ async function login() {
         await page.getByText('administrator', { exact: true }).waitFor();
         await page.getByRole('button', { name: 'Log out' }).click();
         await dialog.waitFor();
+        await pastedNamesAndTokens(page, `https://${closed.nodes[0].http}`, password);
         await restrictedUser(own, `https://${closed.nodes[0].http}`, password);
         // The probes of other nodes fail in a page that is served by request interception.
         if (!values.sources) await securedFailover(page, closed.nodes[0], password);
