@@ -453,3 +453,42 @@ async fn streams_of_keys_have_a_limit_of_their_own() {
     server.stop().await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_search_for_a_key_uses_an_index_and_builds_none() {
+    let (cluster, client) = start_one_node("t", 2).await;
+    fill(&client, 0..20_000).await;
+    let mut producer = TransactionalProducer::start(&cluster, "p").await;
+    producer.produce_keyed("t", Murmur2.partition(b"k7", 2).0.cast_signed(), &[("k7", "x")]).await;
+    producer.abort().await;
+    // Returns the values that are found, and the last line.
+    let search = async |query: &str| {
+        let response = client.get(&format!("/v1/topics/t/search?{query}")).send().await.unwrap();
+        let text = response.text().await.unwrap();
+        let lines: Vec<Value> = text.lines().filter_map(|it| it.parse().ok()).collect();
+        let found = lines.iter().filter_map(|it| Some(it["value"].as_str()?.to_owned()));
+        (found.collect::<Vec<_>>(), lines.last().unwrap().clone())
+    };
+    let queries = [
+        "key=k7",
+        "key=k7&contains=1007",
+        "key=k7&max_found=3",
+        "key=K7&ignore_case=true",
+        "key=k7&isolation=uncommitted",
+        "key=none",
+    ];
+    let scanned = join_all(queries.map(search)).await;
+    assert_eq!(scanned.iter().map(|it| it.0.len()).collect::<Vec<_>>(), [20, 2, 3, 20, 21, 0]);
+    assert!(!cluster.data_dir(0).join("keys").exists());
+
+    get(&client, "k7").await;
+    let indexed = join_all(queries.map(search)).await;
+    for ((query, scanned), indexed) in queries.iter().zip(&scanned).zip(&indexed) {
+        assert_eq!((&scanned.0, &scanned.1["end"]), (&indexed.0, &indexed.1["end"]), "{query}");
+    }
+    let bytes = |results: &[(_, Value)]| results[0].1["scanned_bytes"].as_u64().unwrap();
+    assert!(bytes(&indexed) * 10 < bytes(&scanned), "{indexed:?}");
+    let rest = format!("key=k7&offsets={}", indexed[2].1["offsets"].as_str().unwrap());
+    assert_eq!(search(&rest).await.0, scanned[0].0[3..]);
+    cluster.stop().await;
+}

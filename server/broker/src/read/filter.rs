@@ -163,6 +163,11 @@ impl RecordFilter {
         }
     }
 
+    /// Returns the bytes that the key of every match has, unless keys are decoded.
+    pub(super) fn exact_key(&self) -> Option<&[u8]> {
+        self.key.as_deref().filter(|_| !self.ignores_case)
+    }
+
     fn is_equal(&self, expected: &[u8], bytes: Option<&[u8]>) -> bool {
         bytes
             .is_some_and(|it| if self.ignores_case { fold(it) == expected } else { it == expected })

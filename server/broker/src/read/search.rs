@@ -5,16 +5,18 @@
 //! it does not delay producers.
 //!
 //! Timestamps can be in any order, and the log indexes only their maximum. The start of a time
-//! range therefore shortens the scan, but its end does not.
+//! range therefore shortens the scan, but its end does not. A search for a key reads only that
+//! key's records in the partitions that have an index of keys.
 
 use super::filter::{DecodedText, RecordFilter};
 use crate::replicas::{Fetch, Fetched, ReadSource, Replicas};
+use bytes::Bytes;
 use futures::future::try_join_all;
 use protocol::api::{HeldPartition, Isolation};
 use protocol::batch::RecordRef;
 use protocol::{PartitionId, TopicName};
 use server_core::error::{Error, ErrorKind};
-use server_core::partition::{FetchFrom, Freshness, PartitionRead};
+use server_core::partition::{FetchFrom, Freshness};
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -99,6 +101,8 @@ struct PartitionScan {
     end: u64,
     /// The offsets after `end` that the scan would cover if no transaction were open.
     held_back: Range<u64>,
+    /// The key whose records are taken from the index, until that has failed once.
+    indexed_key: Option<Bytes>,
 }
 
 /// Selects the matching records of one page.
@@ -154,6 +158,15 @@ impl TopicSearch {
         Ok(Self { filter, isolation, partitions, on_missing, missing, matches_max, totals })
     }
 
+    /// Lets the search use the index of keys. The caller must match keys as they are stored, and
+    /// not decode them.
+    pub fn use_key_index(&mut self) {
+        // The index hides aborted and open records.
+        let key = self.filter.exact_key().filter(|_| self.isolation == Isolation::Committed);
+        let key = key.map(Bytes::copy_from_slice);
+        self.partitions.iter_mut().for_each(|scan| scan.indexed_key.clone_from(&key));
+    }
+
     /// Fetches and scans the next page. After an error, the next step retries the same page.
     ///
     /// `prepare` does the work on a page that may wait, such as looking up schemas. `decode`
@@ -173,10 +186,10 @@ impl TopicSearch {
             return Ok(SearchStep::Complete);
         };
         let fetch = Fetch { from: FetchFrom::Offset(scan.next), ..scan.fetch.clone() };
-        let read = replicas.read(fetch.clone(), self.isolation);
+        let read = scan.read(replicas, &fetch, self.isolation);
         let step = match cancel.run_until_cancelled(read).await {
             None => return Ok(SearchStep::Cancelled),
-            Some(Ok(PartitionRead { fetched, .. })) => {
+            Some(Ok(fetched)) => {
                 let prepared = prepare(&fetched).await?;
                 self.scan_page(index, &fetched, |fetched, matcher| {
                     decode(fetched, prepared, matcher)
@@ -215,11 +228,14 @@ impl TopicSearch {
             undecoded_records: 0,
             first_omitted: None,
         };
-        let next = decode(fetched, &mut matcher)?;
+        let (from, next) = (scan.next, decode(fetched, &mut matcher)?);
         // No progress means that the log was trimmed in the meantime, so nothing is left to scan.
         scan.next = matcher.first_omitted.unwrap_or(if next > scan.next { next } else { scan.end });
         self.totals.matches = self.matches_max - matcher.matches_left;
-        self.totals.scanned_records += matcher.scanned_records;
+        // The index has ruled out the other records.
+        let is_indexed = scan.indexed_key.is_some();
+        self.totals.scanned_records +=
+            if is_indexed { scan.next.saturating_sub(from) } else { matcher.scanned_records };
         self.totals.undecoded_records += matcher.undecoded_records;
         // The batches after a page that ended early are read again.
         let reached = fetched.batches.iter().filter(|it| it.base_offset().cast_unsigned() < next);
@@ -272,7 +288,23 @@ impl PartitionScan {
         let opened = replicas.locate(ReadSource::Leader, fetch.clone(), isolation).await?;
         let end = opened.end(isolation);
         let held_back = end..opened.tail.high_watermark;
-        Ok(Self { fetch: fetch.clone(), next: opened.from, end, held_back })
+        Ok(Self { fetch: fetch.clone(), next: opened.from, end, held_back, indexed_key: None })
+    }
+
+    /// Reads the page at `fetch`, which is the next one.
+    async fn read(
+        &mut self,
+        replicas: &Replicas,
+        fetch: &Fetch,
+        isolation: Isolation,
+    ) -> Result<Fetched, Error> {
+        if let Some(key) = self.indexed_key.clone() {
+            match replicas.read_indexed(fetch, key, self.next..self.end).await {
+                Some(fetched) => return Ok(fetched),
+                None => self.indexed_key = None,
+            }
+        }
+        Ok(replicas.read(fetch.clone(), isolation).await?.fetched)
     }
 }
 

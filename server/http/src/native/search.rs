@@ -186,9 +186,12 @@ pub(super) async fn search(
     let starts = start_positions(offsets.as_deref(), since.as_deref(), &topic, partitions)?;
     let on_missing = if partial == Some(true) { OnMissing::Skip } else { OnMissing::Fail };
     let replicas = state.broker.replicas();
-    let search =
+    let mut search =
         TopicSearch::open(replicas, &topic, starts, filter, isolation, found_max, on_missing)
             .await?;
+    if matches!(decode, None | Some(Decode::Json)) {
+        search.use_key_index();
+    }
     let page_decoder = PageDecoder::new(decode, &state);
     let held_back = HeldBack::with_causes(&state, &principal, search.held_back()).await;
     let response = SearchStream {
