@@ -62,8 +62,37 @@ async function aRefusedRetryMentionsTheFirstAttempt(page, base) {
     await page.getByText('The outcome of an earlier attempt is unknown').waitFor();
 }
 
+/** A second redrive would deliver the jobs that have died again in between.
+ * @param {Page} page @param {string} base */
+async function aRedriveIsNotRetriedAfterALostResponse(page, base) {
+    await createTopic(base, 'jobs');
+    const queue = `${base}/v1/queues/jobs`;
+    await api(queue, 'PUT', { topics: ['jobs'] });
+    await api(`${base}/v1/topics/jobs/records`, 'POST', { records: [{ value: 'job' }] });
+    const reject = async () => {
+        const { records } = await api(`${queue}/receive`, 'POST', { wait_ms: 30_000 });
+        await api(`${queue}/reject`, 'POST', { receipts: [records[0].receipt] });
+    };
+    await reject();
+    await page.goto(`${base}/#/queues/jobs`);
+    await button(page, 'Redrive …').click();
+    await loseResponse(page, '/redrive');
+    const dialog = page.getByRole('dialog');
+    await button(dialog, 'Redrive').click();
+    await page.getByText('Close the dialog and check').waitFor();
+    await reject();
+    await dialog.locator('form').evaluate((form) => form.requestSubmit());
+    assert(await button(dialog, 'Redrive').isDisabled());
+    assert.equal((await api(queue)).counts.dead, 1);
+}
+
 /** @param {any} browser @param {string} ottla */
 export async function submissions(browser, ottla) {
-    await onOneNode(browser, ottla, [repeatedClicksProduceOneRecord, aRetryAfterALostResponseStoresNothing, aRefusedRetryMentionsTheFirstAttempt]);
+    await onOneNode(browser, ottla, [
+        repeatedClicksProduceOneRecord,
+        aRetryAfterALostResponseStoresNothing,
+        aRefusedRetryMentionsTheFirstAttempt,
+        aRedriveIsNotRetriedAfterALostResponse,
+    ]);
     console.log('console: submissions (happen once)');
 }

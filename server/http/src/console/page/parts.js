@@ -64,16 +64,18 @@ const onSingleClick = (click) => (event) => (event.detail > 1 ? event.preventDef
  * A submission happens once. The button is disabled while `run` is busy, and after `run` has reported a success with a text that
  * is not empty. It is enabled again when `input` changes, or by the button that `again` labels.
  * @param {{ title: string, action: string, run: () => Promise<string | void>, close: () => void, danger?: boolean,
- *     name?: string, dismiss?: string, disabled?: boolean, input?: string, again?: string, children?: Child }} props
- *     With a `name` the button waits until that has been typed. `dismiss` labels the button that closes the dialog. */
-export function Action({ title, action, run, close, danger = false, name, dismiss = 'Cancel', disabled = false, input, again, children }) {
+ *     name?: string, dismiss?: string, disabled?: boolean, input?: string, again?: string, once?: boolean, children?: Child }} props
+ *     With a `name` the button waits until that has been typed. `dismiss` labels the button that closes the dialog.
+ *     With `once`, the broker cannot recognize a retry, so there is none after an attempt whose outcome is unknown. */
+export function Action({ title, action, run, close, danger = false, name, dismiss = 'Cancel', disabled = false, input, again, once = false, children }) {
     const [state, setState] = useState({ busy: false, error: /** @type {Error | null} */ (null), said: '', input });
     const [hasUnknownOutcome, setUnknownOutcome] = useState(false);
     const [typed, setTyped] = useState('');
     // State reaches the button only with the next render, which a second event can precede.
     const isRunning = useRef(false);
     const isDone = state.said !== '' && state.input === input;
-    const waits = state.busy || isDone || disabled || (name !== undefined && typed.trim() !== name.trim());
+    const isSpent = once && hasUnknownOutcome;
+    const waits = state.busy || isDone || isSpent || disabled || (name !== undefined && typed.trim() !== name.trim());
     const submit = async (/** @type {Event} */ event) => {
         event.preventDefault();
         if (waits || isRunning.current) return;
@@ -103,6 +105,7 @@ export function Action({ title, action, run, close, danger = false, name, dismis
             }
             <${Failure} error=${state.error} />
             ${mayBeDone && html`<p class="notice">The outcome of an earlier attempt is unknown. It may have made this change.</p>`}
+            ${isSpent && html`<p class="notice">This may have taken effect. Close the dialog and check before you try again.</p>`}
             ${state.said !== '' && html`<p class="good" role="status">${state.said}</p>`}
             ${isDone && again && html`<div><button type="button" onClick=${onSingleClick(() => setState({ ...state, said: '' }))}>${again}</button></div>`}
             <div class="end">

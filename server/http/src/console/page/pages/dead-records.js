@@ -33,7 +33,7 @@ function Redrive({ queue, record, close, changed }) {
         changed();
         if (redriven === 0) throw new Error('The record is no longer dead: it was redriven or removed in the meantime.');
     };
-    return html`<${Action} title="Redrive this record?" action="Redrive" run=${run} close=${close}>
+    return html`<${Action} title="Redrive this record?" action="Redrive" once run=${run} close=${close}>
         <p>Workers will receive the record of ${position(record)} again, with a new delivery count.</p></${Action}>`;
 }
 

@@ -179,7 +179,7 @@ function Detail({ name, query }) {
         }
         ${
             isConfirming &&
-            html`<${Action} title="Redrive the dead records?" action="Redrive" run=${redrive} disabled=${!hasDead}
+            html`<${Action} title="Redrive the dead records?" action="Redrive" once run=${redrive} disabled=${!hasDead}
                 close=${() => setConfirming(false)}>
             <p>Workers will receive the dead records of <bdi class="mono">${name}</bdi> again, with new delivery counts.</p></${Action}>`
         }`;
