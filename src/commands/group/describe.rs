@@ -96,7 +96,7 @@ fn explain(row: &LagView, now_ms: i64) -> String {
                 None => "is unknown".to_owned(),
             };
             let stalled = age_since(row.stalled_since_ms, now_ms);
-            format!("the offset in {at} has not moved for {stalled}; the last poll {poll}")
+            format!("the offset in {at} has not moved for at least {stalled}; the last poll {poll}")
         }
         LagProgress::Unknown if row.lag.is_none() => format!("{at} does not respond"),
         LagProgress::Unknown => format!("the coordinator has not seen a trend in {at} yet"),

@@ -176,3 +176,20 @@ async fn a_group_is_stuck_until_its_offset_moves() {
     poller.poll(&node, "max_records=1").await;
     assert_eq!(wait_for("server", "catching_up").await["lag"], 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_age_of_a_record_is_known_as_soon_as_it_counts_as_lag() {
+    let cluster = Cluster::start(Options::with_nodes(3).with_stable_leaders()).await;
+    let node = cluster.http(0);
+    // The coordinator only follows some of these partitions.
+    node.create_topic("t", json!({"partitions": 3, "replication_factor": 3})).await;
+    for offset in 0..5 {
+        for partition in 0..3 {
+            let offsets = json!([{"topic": "t", "partition": partition, "offset": offset}]);
+            node.call("PUT /v1/groups/g/offsets", &json!({"offsets": offsets})).await;
+            node.produce_records("t", &[json!({"partition": partition, "value": "v"})]).await;
+            let row = node.json("/v1/groups/g/lag").await["partitions"][partition].take();
+            assert!(row["lag"] == 1 && row["lag_seconds"].is_u64(), "{row}");
+        }
+    }
+}

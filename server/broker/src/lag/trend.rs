@@ -105,6 +105,8 @@ impl Symptoms {
             _ if !has_member && !has_recent_commit => LagProgress::NoMember,
             _ if is_stalled => LagProgress::Stuck,
             _ if self.oldest_ms.is_some_and(|ms| age(ms) < FRESH_MS) => LagProgress::KeepingUp,
+            // The lag of a healthy group also grows between its commits.
+            _ if self.oldest_ms.is_none() => LagProgress::Unknown,
             Some(then) if now.start > then.start && now.records < then.records => {
                 LagProgress::CatchingUp
             }
@@ -153,6 +155,7 @@ mod tests {
             ("retention is no progress", after(&[(5, 9), (5, 3)]), Unknown),
             ("slow", slow, FallingBehind),
             ("as fast as the producers", after(&[(5, 9), (50, 9)]), FallingBehind),
+            ("records of unknown age", Symptoms { oldest_ms: None, ..slow }, Unknown),
             ("recent records", Symptoms { oldest_ms: Some(9000), ..slow }, KeepingUp),
             (
                 "commits without a member",

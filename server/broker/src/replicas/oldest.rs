@@ -29,7 +29,8 @@ plain_messages!(FindOldest, Vec<Option<TimedRecord>>);
 
 impl Replicas {
     /// Returns the first record from each of `starts` on, according to the local replica or else
-    /// any other. The result is empty if that does not respond.
+    /// the leader. A follower learns of a commit late, so it may lack a record that counts as lag.
+    /// The result is empty if no replica responds.
     pub(crate) async fn find_oldest(
         &self,
         at: &TopicPartition,
@@ -38,12 +39,11 @@ impl Replicas {
     ) -> Vec<Option<TimedRecord>> {
         let Ok(target) = self.router.partition(&at.topic, at.partition) else { return Vec::new() };
         let call = FindOldest(starts);
-        match self.serve(&target, call.clone(), deadline).await {
-            Ok(found) => found,
-            Err(_) => {
-                Box::pin(self.router.route(self, &target, call, deadline)).await.unwrap_or_default()
-            }
+        let local = self.serve(&target, call.clone(), deadline).await.unwrap_or_default();
+        if !local.is_empty() && local.iter().all(Option::is_some) {
+            return local;
         }
+        Box::pin(self.router.route(self, &target, call, deadline)).await.unwrap_or(local)
     }
 }
 
