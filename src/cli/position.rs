@@ -8,6 +8,9 @@ use protocol::{PartitionId, TopicName, timestamp};
 use std::ops::Range;
 use std::str::FromStr;
 
+/// The numbers that are times in milliseconds between 2001 and 2096.
+const LIKELY_TIMES: Range<u64> = 1_000_000_000_000..4_000_000_000_000;
+
 /// A position in a log, written as `earliest`, `latest`, `N`, `-N` or `@TIME`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Position {
@@ -78,6 +81,21 @@ impl Position {
             Self::Ago(ms) => Some(clock::now_ms().saturating_sub(ms)),
             Self::Earliest | Self::Latest | Self::Offset(_) | Self::BeforeEnd(_) => None,
         }
+    }
+
+    /// Rejects an offset beyond `end` that looks like a pasted timestamp. As a bound of a range, it
+    /// would silently select all records or none.
+    pub(crate) fn check_is_no_time(self, end: u64) -> Result<(), Failure> {
+        if let Self::Offset(offset) = self
+            && offset > end
+            && LIKELY_TIMES.contains(&offset)
+        {
+            let message = format!(
+                "offset {offset} is beyond the end of the log; for a time, write @{offset}"
+            );
+            return Err(Failure::new(Exit::Usage, message));
+        }
+        Ok(())
     }
 
     /// Resolves the end of a range, within `offsets`. A record before a time can follow any number
@@ -196,6 +214,20 @@ mod tests {
         }
         for text in ["", "-", "@", "@-", "newest", "1.5", "@yesterday", "@-1x"] {
             assert!(text.parse::<Position>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_timestamp_is_not_taken_for_an_offset_beyond_the_end() {
+        let time = 1_700_000_000_000;
+        for (position, end, is_accepted) in [
+            (Position::Offset(time), 8, false),
+            (Position::Offset(time), time, true),
+            (Position::Offset(1000), 8, true),
+            (Position::Offset(u64::MAX), 8, true),
+            (Position::Since(time.cast_signed()), 8, true),
+        ] {
+            assert_eq!(position.check_is_no_time(end).is_ok(), is_accepted, "{position:?} {end}");
         }
     }
 

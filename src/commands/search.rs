@@ -91,6 +91,13 @@ pub(crate) struct SearchArgs {
 
 /// Converts `customer.id=17` to the JSON pointer form of the HTTP API, `/customer/id=17`.
 fn parse_field(text: &str) -> Result<String, String> {
+    let is_comparison = |field: &str| !field.starts_with('/') && field.ends_with(['<', '>', '!']);
+    if text.split_once('=').is_some_and(|(field, _)| is_comparison(field)) {
+        return Err(format!(
+            "{text:?}: a field can only be tested for equality. If its name ends with that sign, \
+             write it as a JSON pointer"
+        ));
+    }
     text.split_once('=')
         .and_then(|(field, value)| Some(format!("{}={value}", Pointer::text_of(field)?)))
         .ok_or_else(|| format!("{text:?} is not FIELD=VALUE, such as customer.id=17"))
@@ -109,6 +116,10 @@ pub(crate) async fn run(
     client.discover().await?;
     let (ranges, mut missing) = offset_ranges(&args, client).await?;
     let (ranges, held): (Vec<_>, Vec<_>) = ranges.into_iter().unzip();
+    for (_, range) in &ranges {
+        args.offset.check_is_no_time(range.end)?;
+        args.until.check_is_no_time(range.end)?;
+    }
     let mut held: Vec<HeldPartition> = held.into_iter().flatten().collect();
     held_back::add_causes(client, &mut held).await;
     let total: u64 = ranges.iter().map(|(_, range)| range.end.saturating_sub(range.start)).sum();
@@ -266,6 +277,11 @@ mod tests {
             ("/a.b/0=", "/a.b/0="),
         ] {
             assert_eq!(parse_field(text).as_deref(), Ok(expected));
+        }
+        for comparison in ["a>=7", "a<=7", "a!=7"] {
+            assert!(
+                parse_field(comparison).is_err() && parse_field(&format!("/{comparison}")).is_ok()
+            );
         }
         for invalid in ["customer.id", "=17", "/id"] {
             assert!(parse_field(invalid).unwrap_err().contains("FIELD=VALUE"), "{invalid}");

@@ -320,6 +320,7 @@ impl TopicReader {
             Ok(offsets) => offsets,
             Err(error) => return self.recover(&at, start, error, output).await,
         };
+        self.until.check_is_no_time(ends.high_watermark)?;
         if self.follows {
             return Ok(self.consumer.assign_range(at, first..u64::MAX)?);
         }

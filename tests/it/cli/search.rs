@@ -58,6 +58,8 @@ fn a_search_prints_the_matching_records_and_exits_like_grep() {
         ("t ada -p 0", 1, "no match in 0 offsets"),
         ("t", 2, "required"),
         ("t --field id", 2, "FIELD=VALUE"),
+        ("t --until 1700000002000", 2, "write @1700000002000"),
+        ("t -o 1700000002000", 2, "write @1700000002000"),
         ("t ada --ca /", 2, "error"),
         ("missing ada", 3, "missing"),
         ("t ada -p 2", 3, "has no partition 2"),

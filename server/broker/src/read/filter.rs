@@ -60,7 +60,8 @@ impl FieldCondition {
         let (field, text) = condition.split_once('=')?;
         // Unlike a raw value, a parsed one has a limited depth, which bounds the comparison.
         let is_json = serde_json::from_str::<Value>(text).is_ok();
-        let value = serde_json::from_str::<Box<RawValue>>(text).ok().filter(|_| is_json);
+        let value = serde_json::from_str::<Box<RawValue>>(text).ok();
+        let value = value.filter(|value| is_json || is_number(value));
         let literal = match value.as_deref() {
             Some(value) if is_number(value) => shortest_spelling(value.get()),
             Some(value) => Some(value.get()).filter(|json| !json.starts_with(['{', '['])),
@@ -226,9 +227,9 @@ impl RecordFilter {
                 .is_none_or(|text| contains(text, value) || contains(text, key))
             && self.json.as_ref().is_none_or(|field| {
                 value.is_some_and(|document| {
-                    // Only a full parse rejects every invalid document, so a match pays for one.
+                    // A tree would reject valid JSON, such as `1e400` or half of a surrogate pair.
                     field.find_in(document).is_some_and(|found| self.has_value(field, found))
-                        && serde_json::from_slice::<Value>(document).is_ok()
+                        && serde_json::from_slice::<&RawValue>(document).is_ok()
                 })
             })
     }
@@ -294,8 +295,9 @@ mod tests {
             ("/a=2", r#"{"a":1,"a":2}"#, true),
             ("/a=1", r#"{"a":1,"a":2}"#, false),
             ("/a=1", r#"{"a":1} x"#, false),
-            ("/a=1", r#"{"a":1,"b":1e999}"#, false),
-            ("/a=1", r#"{"a":1,"b":"\ud800"}"#, false),
+            ("/a=1", r#"{"a":1,"b":1e999}"#, true),
+            ("/a=10e998", r#"{"a":1e999}"#, true),
+            ("/a=1", r#"{"a":1,"b":"\ud800"}"#, true),
         ] {
             let conditions =
                 SearchConditions { json: Some(json.to_owned()), ..SearchConditions::default() };
