@@ -152,6 +152,10 @@ impl KeyIndex {
             (parts.recent_offsets.start, parts.recent.to_vec())
         };
         all.extend(entries);
+        #[expect(
+            clippy::stable_sort_primitive,
+            reason = "it merges sorted stretches in linear time"
+        )]
         all.sort();
         let coverage =
             Coverage { seed: self.seed, offsets: start..end, epoch: last.leader_epoch() };

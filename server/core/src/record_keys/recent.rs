@@ -31,7 +31,10 @@ impl Recent {
         self.chunks.push(sorted);
         if let Some(start) = merge_start(&self.chunks.iter().map(Vec::len).collect::<Vec<_>>()) {
             let mut merged = self.chunks.split_off(start).concat();
-            // The stable sort merges sorted stretches in linear time.
+            #[expect(
+                clippy::stable_sort_primitive,
+                reason = "it merges sorted stretches in linear time"
+            )]
             merged.sort();
             self.chunks.push(merged);
         }
