@@ -602,8 +602,9 @@ async fn an_idle_group_can_be_listed_reset_and_deleted() {
     produce(broker, &topic_partition("t", 0), &["a", "b", "c", "d"]).await;
     commit(broker, &group("g"), Committer::Nobody, &topic_partition("t", 0), 3).await.unwrap();
     let view = cluster.broker(1).groups().describe(&group("g")).await.unwrap();
-    assert_eq!((view.state.as_str(), view.lag, view.offsets.len()), ("empty", 1, 1));
+    assert_eq!((view.state.as_str(), view.lag, view.offsets.len()), ("empty", 1, 2));
     assert_eq!((view.offsets[0].committed, view.offsets[0].log_end), (Some(3), Some(4)));
+    assert_eq!((view.offsets[1].committed, view.offsets[1].lag), (None, Some(0)));
 
     let reset = |to, dry_run| ResetOffsets {
         group: group("g"),
