@@ -138,7 +138,7 @@ pub(crate) async fn run(
         match search.next().await {
             Ok(None) => break,
             Err(error) => {
-                missing.extend(skip_unreachable(&mut search, client, &topic, error).await?)
+                missing.extend(skip_unreachable(&mut search, client, &topic, error).await?);
             }
             Ok(Some(SearchEvent::Match(record))) => {
                 printer.print_match(&record, &search, output)?;
@@ -206,8 +206,8 @@ async fn look_up_each<T: Send + 'static, F: Future<Output = Result<T, Error>> + 
     look_up: impl Fn(PartitionId) -> F + Sync,
 ) -> Result<(Vec<T>, Missing), Error> {
     let lookups = stream::iter(partitions).map(|partition| {
-        let lookup = look_up(partition);
-        async move { (partition, lookup.await) }
+        let found = look_up(partition);
+        async move { (partition, found.await) }
     });
     let results: Vec<_> = lookups.in_any_order(LOOKUPS_MAX).collect().await;
     let (mut found, mut missing) = (Vec::new(), Missing::new());

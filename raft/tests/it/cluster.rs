@@ -361,7 +361,7 @@ async fn a_deposed_leader_confirms_no_reads() {
 async fn the_terms_of_the_replicas_confirm_only_the_newest_leader() {
     let cluster = Cluster::three_nodes_proxied().await;
     cluster.produce(1, &["a"]).await;
-    let reports = || cluster.replicas(1).iter().map(|it| it.report_term()).collect::<Vec<_>>();
+    let reports = || cluster.replicas(1).iter().map(Group::report_term).collect::<Vec<_>>();
     let confirmed_claim = async |nodes: &[NodeId]| {
         wait_until("a claim is confirmed", async || {
             let leader = cluster.leader_among(1, nodes).await;

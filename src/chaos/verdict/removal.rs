@@ -56,7 +56,7 @@ impl<'a> Removals<'a> {
             sent.position().is_none() && self.log.starts.values().any(|start| *start > 0);
         match self.by_compaction(sent) {
             Removal::Impossible if may_be_trimmed => Removal::Unknown,
-            removal => removal,
+            removal @ (Removal::Explained | Removal::Unknown | Removal::Impossible) => removal,
         }
     }
 

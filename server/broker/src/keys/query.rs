@@ -71,7 +71,7 @@ impl TopicQuery<'_> {
         };
         let calls = by_leader.iter().map(|(leader, parts)| PlannedCall {
             parts: parts.clone(),
-            reported: leader.map(reported_by).unwrap_or_default(),
+            reported: leader.map_or_default(reported_by),
         });
         let calls: Vec<_> = calls.collect();
 
