@@ -1,7 +1,7 @@
 //! Confirms a leader for a read from the terms that its replicas report, without a Raft message.
 //!
-//! This is ReadIndex (Raft §6.4) with the reader collecting the acknowledgments. A reader that calls
-//! several nodes anyway can so confirm all their groups at no further round trip.
+//! This is ReadIndex (Raft §6.4) with the reader collecting the acknowledgments. One that calls
+//! several nodes anyway thus confirms all their groups without a further round trip.
 //!
 //! A later leader needs the stored votes of a quorum. If a quorum still reports the leader's term
 //! after a read began, nothing was committed in a later term before that read. The claim and the

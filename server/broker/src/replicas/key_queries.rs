@@ -35,7 +35,7 @@ pub(crate) enum Confirmation {
     Lease,
     /// The leader waits for a round of heartbeats.
     Heartbeats,
-    /// The leader returns a claim, which the caller confirms with a [`Survey`](crate::routing::Survey).
+    /// The leader returns a claim, which the caller confirms from the reports of the brokers.
     Claim,
 }
 
