@@ -1,12 +1,14 @@
 // Tests a long table whose rows differ in height. test.mjs runs it.
 
 import assert from 'node:assert/strict';
-import { api } from './browser.mjs';
+import { api, until } from './browser.mjs';
 import { onOneNode } from './node.mjs';
 
 /** Each topic causes at least two events, and the long names wrap. */
 const NAMES = Array.from({ length: 90 }, (_, at) => `topic-${at}-${'long'.repeat(at % 30 < 10 ? 55 : 0)}`);
 const STEP = 300;
+/** A node merges the events of more topics than this, if it sees their changes at once. */
+const SEPARATE_EVENTS_MAX = 8;
 
 /** Scrolls a table by `step`, and returns how far a row moved and whether rows cover the visible part. It runs in the page.
  * @param {HTMLElement} box @param {number} step */
@@ -23,10 +25,21 @@ async function scroll(box, step) {
     return { moved: before - row.getBoundingClientRect().top, isBlank, isAtEnd: room < Math.abs(step) };
 }
 
+/** Changes every topic, so that each gets an event of its own.
+ * @param {string} base @param {string} kind @param {(url: string) => Promise<unknown>} change */
+async function changeEach(base, kind, change) {
+    for (let first = 0; first < NAMES.length; first += SEPARATE_EVENTS_MAX) {
+        const names = NAMES.slice(first, first + SEPARATE_EVENTS_MAX);
+        for (const name of names) await change(`${base}/v1/topics/${name}`);
+        const count = async () => (await api(`${base}/v1/events?limit=1000`)).events.filter((it) => it.kind === kind).length;
+        await until(async () => (await count()) >= first + names.length);
+    }
+}
+
 /** @param {import('playwright-core').Page} page @param {string} base */
 async function rowsMoveAsFarAsTheTableIsScrolled(page, base) {
-    for (const name of NAMES) await api(`${base}/v1/topics/${name}`, 'PUT', { partitions: 1 });
-    for (const name of NAMES) await api(`${base}/v1/topics/${name}?accept_loss=true`, 'DELETE');
+    await changeEach(base, 'topic-created', (url) => api(url, 'PUT', { partitions: 1 }));
+    await changeEach(base, 'topic-deleted', (url) => api(`${url}?accept_loss=true`, 'DELETE'));
     // The filter keeps later events from moving the rows.
     await page.goto(`${base}/#/timeline?filter=ted topic`);
     await page.getByText(`${2 * NAMES.length} events`, { exact: true }).waitFor();
