@@ -52,6 +52,9 @@ impl Repack<'_> {
         let watermark = self.group.watermark();
         let evicted = self.state.tier.evicted().unwrap_or(0);
         let start = watermark.log_start.max(Offset::new(evicted));
+        // List the segments before measuring their records. A segment that was sealed in between
+        // would count as freed but not as live, and be rewritten although it is full of records.
+        let segments = log.sealed_ends();
         let (end, live_bytes) = if self.is_compacted {
             (goal.upto, decisions.progress().live_bytes)
         } else {
@@ -62,8 +65,7 @@ impl Repack<'_> {
                 |it: &&SealedEnd| start < it.marker.next_offset && it.marker.next_offset <= end;
             (end, sealed.iter().filter(is_live).map(|it| it.bytes).sum())
         };
-        let range =
-            repack_range(&log.sealed_ends(), log.packs().as_deref(), start..end, live_bytes);
+        let range = repack_range(&segments, log.packs().as_deref(), start..end, live_bytes);
         let Some(range) = range.filter(|_| self.has_disk_space()) else { return Ok(None) };
         // Waiting here would delay the topic's next compaction. The next check tries again.
         let Ok(_permit) = permits.try_acquire() else { return Ok(None) };
