@@ -202,7 +202,8 @@ impl Handler for GroupRegistry {
                     && group.inner.replica.prompt_commits.subscribe(request.from)
                     && !group.is_quiescent()
                 {
-                    // It carries the commit index that the follower may have been waiting for.
+                    // Send a heartbeat now, because the follower may be waiting for its commit
+                    // index.
                     group.inner.liveness.send_heartbeat();
                 }
                 return Ok(Vec::new());
@@ -427,7 +428,8 @@ impl Node {
             .with_catch_up_reads(Arc::clone(&self.inner.catch_up_reads));
         let task = ReplicaTask::default();
         let raft = Raft::new(member.raft_id(), config, network, log_store, machine);
-        // openraft keeps only the text of an error. The repair of a replica depends on its fault.
+        // Restore the log's fault, because openraft keeps only the text of an error and the repair
+        // of a replica depends on the fault.
         let raft = task.scope(raft).await.map_err(|error| match replica.log.fault() {
             Some(fault) => fault.error(&error.to_string()),
             None => io::Error::other(error),

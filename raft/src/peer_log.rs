@@ -100,7 +100,8 @@ async fn report(
     let group = group.filter(|group| group.health() == GroupHealth::Running);
     let mut skipped_to = None;
     if let Some(log) = group.as_ref().map(|group| group.log().clone()) {
-        // The last entry may become a floor, which no log could reach if a crash lost that entry.
+        // Sync first, because the peer may adopt the reported last entry as its vote floor. No log
+        // could reach that floor if a crash then lost the entry.
         let note = blocking(move || log.sync().and_then(|()| log.note(Note::SkippedTo))).await?;
         skipped_to = note.map(|row| codec::decode(&row)).transpose()?;
     }
@@ -110,7 +111,8 @@ async fn report(
         Running {
             voters: voters.contains(&group.member().node).then_some(voters.len()),
             leads_in: last_term.filter(|term| group.role() == Role::Leading { term: *term }),
-            // A doubt may wait for the replica that asks, so it must not keep that one closed.
+            // Omit the floor that a doubt adds (see `doubt`). Resolving the doubt may need the
+            // requesting replica, so the doubt must not keep that replica from opening.
             floor: group.inner.replica.unreached_stored_floor(),
             has_accepted_loss: skipped_to.is_some() && skipped_to == outline.last(),
         }

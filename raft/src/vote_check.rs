@@ -8,7 +8,7 @@ use storage::Log;
 /// before it accepts any entry of it, so it may have forgotten a vote and must not cast another.
 pub fn check_vote(log: &Log) -> io::Result<()> {
     let (Some(vote), Some(last)) = (read_vote(log)?, log.state().last) else { return Ok(()) };
-    // A sole voter cannot have voted for a rival.
+    // A sole voter is exempt, because it cannot have voted for another candidate.
     if vote.term >= last.term || read_membership(log)?.voters.len() <= 1 {
         return Ok(());
     }

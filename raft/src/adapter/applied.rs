@@ -119,7 +119,8 @@ impl AppliedState {
                 self.next_offset = self.next_offset.plus(u64::from(offsets.record_count));
                 Ok(Vec::new())
             }
-            // Packs change only where a replica reads its records.
+            // Packs and their indexes leave the applied state unchanged, because they affect only
+            // where a replica reads its records.
             EntryKind::Trim
                 if pack::is_pack(data.kind, &data.payload)
                     || pack::is_index(data.kind, &data.payload) =>

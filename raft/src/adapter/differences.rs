@@ -157,7 +157,8 @@ impl Differences {
     }
 
     fn add(&mut self, new: &Difference) {
-        // A comparison of fewer replicas must not outvote those that a fuller one has confirmed.
+        // Ignore a difference that a comparison of more replicas already covers, so that the
+        // smaller comparison cannot outvote the replicas that the larger one confirmed.
         let is_known = |known: &Difference| {
             let is_fuller = new.members().all(|it| known.has_member(it))
                 && new.members().count() < known.members().count();

@@ -140,12 +140,14 @@ impl Gap {
         if previous.is_some_and(|sent| now < sent.at + REPORT_INTERVAL) {
             return false;
         }
-        // A follower of a busy leader has never applied the latest commit.
+        // Compare with the commit index of the previous report, because a follower of a busy leader
+        // always lags behind the latest one.
         let earlier_commit = previous.and_then(|sent| sent.leader_commit);
         if earlier_commit.is_some() {
             state.lasting_end = (applied >= earlier_commit).then_some(gap_end);
         }
-        // The first message that meets a gap may have been sent before the snapshot.
+        // Ignore the commit index of the first report, because its message may have been sent
+        // before the snapshot.
         let leader_commit = previous.and(leader_commit);
         state.reported = Some(SentReport { term, gap_end, at: now, leader_commit });
         true

@@ -119,7 +119,8 @@ impl RaftLogReader<Types> for LogStore {
         let first = Index::new(range.start);
         let is_applied = self.replica.watermark.borrow().applied >= Some(first);
         match self.headers(range.clone()) {
-            // openraft reads the first entry for its id at startup, which a known hole still has.
+            // At startup, openraft reads the first entry only for its log id. If that entry is in a
+            // known hole, return a blank entry with the id from its header.
             Err(error) if is_applied && range.end == range.start + 1 => {
                 let header = self.replica.log.header(first)?.ok_or(error)?;
                 Ok(vec![Entry::new_blank(log_id(header.position))])
@@ -136,7 +137,8 @@ impl RaftLogReader<Types> for LogStore {
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let log = self.replica.log.clone();
         let is_cached = log.is_cached(Index::new(start));
-        // Commits must not wait here, and the budget of proposals bounds the uncommitted entries.
+        // Only reads of applied entries need a permit. A commit must not wait for one, and the
+        // proposal budget already limits the uncommitted entries.
         let is_applied = || self.replica.watermark.borrow().applied >= Some(Index::new(start));
         let permit = match &self.catch_up_reads {
             Some(permits) if !is_cached && is_applied() => permits.acquire().await.ok(),
@@ -257,7 +259,8 @@ impl RaftLogStorage<Types> for LogStore {
             }
             callback.io_completed(result);
         });
-        // The log would block this thread, and a stalled disk would take one for every group.
+        // Wait asynchronously for space in the write queue. `append` would block this thread, so a
+        // stalled disk would tie up one thread for every group.
         let bytes = batch.iter().map(|entry| entry.payload.len()).sum();
         let mut pause = QUEUE_PAUSE_MIN;
         while self.replica.log.is_queue_full_for(bytes) {

@@ -226,7 +226,8 @@ impl StateMachine {
             return;
         };
         self.growth_due = self.growth_due.saturating_sub(end.bytes.max(SEGMENT_BYTES_MIN));
-        // Without a detached machine, the log can be purged only where it has a checkpoint.
+        // Skip this checkpoint if it is not due and a replay can compute it later. Otherwise take
+        // it, because the log can be purged only up to a checkpoint.
         if self.growth_due > 0 && self.replica.can_replay() {
             self.replica.purgeable.notify_one();
             return;
@@ -302,7 +303,7 @@ impl RaftStateMachine<Types> for StateMachine {
             let is_backlog = chunk.len() == APPLY_MAX;
             self.apply_chunk(chunk).await?;
             if is_backlog {
-                // The core runs in the same task.
+                // Yield during a backlog, because the Raft core runs in the same task.
                 tokio::task::yield_now().await;
             }
         }

@@ -38,7 +38,8 @@ impl AppendReply {
             (Self::Success, _) => Ok(last),
             (Self::PartialSuccess(matching), _) => Ok(matching.min(last)),
             (Self::Conflict, Some(log_id)) => Err(AppendError::Conflict { log_id, hint: None }),
-            // The start of a log cannot conflict, so such a reply acknowledges nothing.
+            // A request without a previous entry cannot conflict, so treat the reply as
+            // acknowledging nothing.
             (Self::Conflict, None) => Ok(None),
             (Self::HigherVote(vote), _) => Err(AppendError::HigherVote(vote)),
         }

@@ -131,7 +131,8 @@ impl Follower for PeerClient {
     fn window(&self) -> Option<Window> {
         let Observed { service_time, has_failed, reordered_at, .. } = *self.observed();
         let is_paused = has_failed || reordered_at.is_some_and(|at| at.elapsed() < REORDER_PAUSE);
-        // No commit waits for a new replica, and its throttled requests would overtake each other.
+        // Pipeline only to voters. No commit waits for a learner, and its throttled requests would
+        // overtake each other.
         (!is_paused && self.is_voter()).then(|| Window::new(self.link.round_trip(), service_time))
     }
 
@@ -190,7 +191,7 @@ impl PeerClient {
         if matches!(response, Err(Refusal::DiskLow))
             && self.network.replica.promotions.is_promoted(self.target)
         {
-            // The next refusal repeats a request that fails.
+            // Ignore a failure, because the follower's next refusal repeats this request.
             drop(Box::pin(self.call_control::<()>(RpcKind::Promoted, &vote)).await);
         }
         let response = response.map_err(Unreachable::from_string)?;
@@ -231,11 +232,11 @@ impl PeerClient {
                 replica.log.name()
             );
         }
-        // The purge has made the releasing entries durable here. Packed records are purged too, but
-        // are still needed.
+        // Release only purged offsets, because the purge has made the entries that release them
+        // durable on this leader. Exclude packed records, which are purged but still needed.
         let Some(purged) = replica.log.state().purged else { return };
         let below = purged.next_offset.min(replica.released_by_entries());
-        // The next refusal repeats a request that fails.
+        // Ignore a failure, because the follower's next refusal repeats this request.
         drop(self.call_control::<()>(RpcKind::Release, &codec::Release { vote, below }).await);
     }
 
@@ -247,7 +248,8 @@ impl PeerClient {
         let leader = Member::from_raft_id(vote.leader_id.voted_for);
         let may_lack_less =
             |member| member != leader && replica.follower_gaps.end_of(member) < replica.gap.end();
-        // A new replica has nothing to lose, but it would keep the gap under a better leader.
+        // For a learner, check whether any voter may have the records. The learner has none to
+        // lose, but it would keep the gap even after a more complete replica took over.
         let holders = if self.is_voter() { vec![self.target] } else { replica.voters() };
         if !holders.into_iter().any(may_lack_less) {
             return false;
@@ -255,7 +257,8 @@ impl PeerClient {
         if watermark.term.get() == vote.leader_id.term || replica.gap.is_lasting() {
             return true;
         }
-        // A new leader may need this follower to commit the very entry that closes its gap.
+        // Allow the snapshot if a pending entry may close this leader's gap, because a new leader
+        // may need this follower to commit that entry.
         let may_close = blocking(move || may_close_gap(&replica.log, watermark.applied));
         !may_close.await.unwrap_or(false)
     }
@@ -406,7 +409,8 @@ impl RaftNetworkV2<Types> for PeerClient {
     {
         let client = &*self;
         let Network { replica, counters, transport, .. } = &client.network;
-        // Each attempt would read entries from the disk, for as long as the follower is down.
+        // Fail early, because each attempt would otherwise read entries from the disk for as long
+        // as the follower is down.
         if !client.sends_heartbeats
             && let Some(reason) = transport.entries_refusal(client.target.node)
         {

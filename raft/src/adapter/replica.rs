@@ -330,7 +330,8 @@ impl Replica {
     fn drop_surplus_checkpoints(&self) -> io::Result<()> {
         let surplus = {
             let mut checkpoints = self.lock_checkpoints();
-            // A purge clears its target under this lock, and only after the log has changed.
+            // Read the purge point under this lock. A purge clears its target under the same lock
+            // after it has changed the log, so one of the two always shows the purge.
             let purged = self.log.state().purged.map(|marker| marker.position.index);
             let surplus =
                 surplus_checkpoints(&checkpoints.sizes, purged.max(checkpoints.purge_target));

@@ -177,7 +177,8 @@ impl MessageValidator {
         log_ids: impl IntoIterator<Item = LogId>,
     ) -> Option<LogId> {
         self.check_leader(vote).ok()?;
-        // The leader of the entry's own term has it.
+        // Only a leader of a later term counts, because the leader of the entry's own term has that
+        // entry.
         let term = vote.leader_id().term;
         let committed = log_ids.into_iter().find_map(|log_id| self.contradicted_by(&log_id))?;
         (committed.leader_id.term < term).then_some(committed)

@@ -146,7 +146,8 @@ impl Group {
         self.inner.tasks.spawn(async move {
             let class = ConnectionClass::Control;
             let kind = RpcKind::PROMPT_COMMITS;
-            // After a failure, or with a leader of an earlier release, commits only arrive later.
+            // Ignore the result. If the call fails, or the leader runs an earlier release, this
+            // replica only learns of commits later.
             drop(transport.call(leader, class, kind, id, Vec::new(), deadline).await);
         });
     }

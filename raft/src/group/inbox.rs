@@ -77,7 +77,8 @@ pub(super) struct Rejected(pub(super) Vec<Admitted>, pub(super) NotAppended);
 impl Rejected {
     pub(super) fn report(self) {
         let Self(proposals, reason) = self;
-        // A proposer that retries at once must not find the claim of this attempt.
+        // Drop the proposals before reporting, so that a proposer that retries at once does not
+        // find the claim of this attempt.
         let tickets: Vec<_> = proposals.into_iter().map(|proposal| proposal.ticket).collect();
         for ticket in tickets {
             ticket.fail(Outcome::NotAppended(reason.clone()));

@@ -122,7 +122,7 @@ async fn hand_over(group: &Group, role: Role) {
     }
     while group.role() == role && !group.is_fit_to_lead() {
         if let Some(successor) = group.fit_successor() {
-            // The next round repeats a transfer that fails.
+            // Ignore a failure, because the next iteration repeats the transfer.
             drop(group.transfer_leader(successor).await);
         }
         sleep(HAND_OVER_INTERVAL).await;
@@ -149,11 +149,11 @@ pub(super) async fn report_gap(group: &Inner, vote: Vote, leader_commit: Option<
     let report = GapReport { incarnation: group.member.incarnation, gap_end: gap.end() };
     let body = vec![storage::codec::encode(&report).into()];
     let to = Member::from_raft_id(leader.voted_for).node;
-    // The heartbeat that waits for this report times out after a lease.
+    // Allow half a lease, because the heartbeat that waits for this report times out after a lease.
     let deadline = now + group.timing.lease() / 2;
     let class = ConnectionClass::Control;
-    // After a failure, or with a leader of an earlier release, this replica counts as in sync. It
-    // still hands over any leadership that it gets.
+    // If the call fails, or the leader runs an earlier release, the leader counts this replica as
+    // in sync. This replica still hands over any leadership that it gets.
     drop(group.transport.call(to, class, RpcKind::GAP_REPORT, group.id, body, deadline).await);
 }
 

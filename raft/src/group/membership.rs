@@ -247,9 +247,9 @@ impl Group {
     fn plan(&self, target: &Membership) -> (Step, Option<config::LogId>) {
         let (current, log_id) = self.current_membership();
         let followers = self.replicas().unwrap_or_default();
-        // A voter with wrong records still forms a quorum. Without it, the one right replica of
-        // three could never replace the other two. It must not become the leader's successor,
-        // though.
+        // During a repair, a caught-up voter with wrong records counts towards the quorum.
+        // Otherwise the one correct replica of three could never replace the other two. Such a
+        // voter must not succeed the leader, so this applies only if the leader stays.
         let leader_stays = target.voters.contains(&self.inner.member);
         let is_repairing = leader_stays && !self.inner.differences().condemned.is_empty();
         let caught_up: Vec<Member> = followers
@@ -267,7 +267,8 @@ impl Group {
                 None => Step::Replace(target.voters.clone()),
             };
         }
-        // The step counts on this replica for the quorums of joint consensus.
+        // Wait while this leader's disk is stalled, because the plan counts the leader towards the
+        // quorums of joint consensus.
         if matches!(step, Step::Replace(_)) && self.is_stalled() {
             return (Step::CatchUp(vec![self.inner.member]), log_id);
         }

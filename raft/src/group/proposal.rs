@@ -91,7 +91,7 @@ impl Request {
         follower_observer: Option<Arc<dyn FollowerObserver>>,
     ) -> Self {
         let Proposal { payload, acks, expected_end, merged_bytes_max } = proposal;
-        // Observers follow whole entries.
+        // An observed proposal is never merged, because an observer tracks a whole entry.
         let is_observed = ordered.is_some() || follower_observer.is_some();
         let may_merge = !is_observed && expected_end.is_none() && acks == Acks::Quorum;
         let content = match payload {
@@ -147,7 +147,8 @@ pub(super) async fn enqueue(
         (Content::Batch(..), None) => Some(match condition {
             None => group.append_lock.shared(deadline).await?,
             Some(condition) => {
-                // Another leader may append after the check, but not within this term.
+                // Require the current term, because another leader could append after the condition
+                // is checked, but only in a later term.
                 required.get_or_insert(first_term);
                 Box::pin(lock_if(group, &*condition, deadline)).await?
             }
@@ -192,7 +193,8 @@ fn may_be_held(group: &Inner, content: &Content) -> bool {
     if batch.is_control() || batch.bytes().len() > HELD_BATCH_BYTES_MAX {
         return false;
     }
-    // With a larger window, rounds spend their time on the network, and the next need not wait.
+    // Hold a proposal only on a fast network. A larger window means that rounds spend their time in
+    // transit, so the next round need not wait.
     let window = group.replica.window().requests;
     window == 1 || (window <= OVERLOAD_WINDOW_MAX && group.pacer.is_busy())
 }

@@ -73,7 +73,8 @@ impl Purger<'_> {
             return Next::Wait;
         }
         let Some(target) = point_among(&replay_targets(&ends)) else { return Next::Wait };
-        // A replay would miss the effects of damaged entries, which the next checkpoint has.
+        // Wait for the next checkpoint, because a replay would miss the effects of the damaged
+        // entries.
         if log.known_damage().holes.first().is_some_and(|hole| hole.entries.start <= target) {
             return Next::Retry;
         }
@@ -82,7 +83,7 @@ impl Purger<'_> {
             && let Err(error) = self.compute_checkpoint(target).await
         {
             tracing::info!(%error, "{}: the purge waits for the next checkpoint", log.name());
-            // Damage is examined soon, and may be healed.
+            // Give up replaying from `first` unless the cause is damage, which may soon be healed.
             self.unreadable_from = log.corruption().is_none().then_some(first);
         }
         Next::Retry

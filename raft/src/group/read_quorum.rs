@@ -56,7 +56,8 @@ impl TermReport {
 impl Group {
     /// Returns this replica's contribution to the confirmation of a [`LeaderClaim`].
     pub fn report_term(&self) -> TermReport {
-        // The role is no substitute: it is published only after a vote has been granted.
+        // Read the term of the vote, because the role is published only after a vote has been
+        // granted, and could show an older term.
         let term = self.inner.replica.vote_term.load(Ordering::SeqCst);
         TermReport::new(self.inner.member, Term::new(term))
     }

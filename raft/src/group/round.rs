@@ -50,7 +50,7 @@ pub(super) fn enqueue(group: &Arc<Inner>, term: Term, proposal: Admitted) -> Que
     match taken {
         Some(taken) => start(group, taken),
         None if may_be_held && !is_refused => group.counters.paced_proposals.increment(),
-        // The others wait only for their turn in the core's queue, or not at all.
+        // Other proposals are not counted as paced, because they wait at most for the core's queue.
         None => {}
     }
     Queued { ticket, ahead }
@@ -140,7 +140,8 @@ fn submit(group: &Arc<Inner>, taken: Taken) {
         });
     let mut submitted = group.raft.submit(writes.collect(), term);
     drop(round);
-    // It waits only if the core's queue is full, or if the core has stopped.
+    // Submit inline if possible. The submission waits only if the core's queue is full or the core
+    // has stopped.
     if unconstrained(&mut submitted).now_or_never().is_none() {
         spawn(group, submitted);
     }

@@ -82,7 +82,8 @@ pub(crate) async fn serve(
             }
             if group.unfit.is_stalled(group.node) {
                 follow_while_stalled(group, from, Term::new(request.vote.leader_id().term));
-                // Requests would pile up in front of the core, and fill the connection.
+                // Reject the request while the core waits for the disk to save a vote, because
+                // requests would pile up and fill the connection.
                 if group.replica.is_saving_vote.load(Ordering::Relaxed) {
                     return Ok(reject(STALLED));
                 }
@@ -156,7 +157,8 @@ pub(crate) async fn serve(
                 return reject_non_member();
             }
             with_group_name(group, validator.check_vote(&release.vote))?;
-            // The message deletes records, so it counts only where it is needed.
+            // A release deletes records, so obey it only if the current leader sent it and the disk
+            // is full.
             if validator.is_current_leader(&release.vote) && !group.log.accepts_records() {
                 group.replica.release_early(release.below);
             }
@@ -225,7 +227,8 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
         }
         Some(_) | None => None,
     };
-    // This follows the wait for the permit, during which other new replicas use up space.
+    // Check the space after the wait for the permit, because other new replicas use up space
+    // meanwhile.
     if is_copy_without_space(group, &request) {
         return codec::encode_reply::<()>(Err(Refusal::DiskLow), None);
     }
@@ -264,7 +267,8 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
             if started.is_none() && group.pending_appends.is_stalled(group.timing.election_min) {
                 return reject(STALLED);
             }
-            // Its log can match up to the lost entry, which may be close enough to seem in sync.
+            // Reject the heartbeat, because a diverged log can match up to the lost entry, which
+            // may be close enough for the leader to count this replica as in sync.
             if started.is_none() && is_matched && group.divergence.exists() {
                 return reject(DIVERGED);
             }
@@ -278,7 +282,8 @@ fn is_copy_without_space(group: &Inner, request: &AppendEntriesRequest<Types>) -
     group.replica.promotions.is_learner(group.member)
         && request.entries.iter().any(has_produced_records)
         && !fits_learner(group.log.disk_space(), request_bytes(request))
-        // A leader before version 0.6 announces a promotion in no other way.
+        // Accept a request that promotes this learner, because a leader before version 0.6
+        // announces a promotion only through the log.
         && !request.entries.iter().any(|entry| promotes(entry, group.member))
 }
 

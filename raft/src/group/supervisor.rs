@@ -177,7 +177,7 @@ pub(super) fn apply_event(group: &Inner, event: RoleEvent) {
         let leader = group.liveness.leader().filter(|leader| *leader != group.node);
         group.close_inbox(NotAppended::NotLeader { leader });
     }
-    // Any claims referred to the previous leader.
+    // Discard the quiescence claims, because they referred to the previous leader.
     group.liveness.quiescence.interrupt();
     group.liveness.heartbeat.retract();
     if current.is_campaigning() && !(previous.is_campaigning() && previous.term() == current.term())

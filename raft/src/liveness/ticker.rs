@@ -58,7 +58,7 @@ pub(crate) async fn run(
     let period = rounds_per_heartbeat(timing);
     // After a request this recent, a heartbeat in the next round still comes in time.
     let slack = timing.heartbeat * u32::try_from(period - 1).unwrap_or(0);
-    // Long enough to repeat an election after a split vote.
+    // A group's time slot is long enough to repeat an election after a split vote.
     let mut queue = ElectionQueue::new(timing.election_max * 2);
     let mut adaptive_timeout = AdaptiveElectionTimeout::new(timing.heartbeat, timing.election_min);
     for round in 0.. {

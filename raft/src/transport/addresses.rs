@@ -128,7 +128,7 @@ pub(super) fn summarize(mut failures: Failures, latest: Option<&str>) -> DialErr
     failures.sort_by(|(a, _), (b, _)| a.cmp(b));
     let rank = |(address, error): &&(String, DialError)| match error.cause {
         cause if cause.is_final() => 0,
-        // The peer may yet start at one of the other addresses.
+        // Rank this cause last, because the peer may still start at another address.
         Cause::Rejected(RejectionCode::WrongNode) => 5,
         _ if Some(address.as_str()) == latest => 1,
         Cause::Rejected(_) | Cause::SecretRefused | Cause::OlderVersion => 2,

@@ -530,7 +530,8 @@ async fn quiescent_group_fails_over_when_only_the_leader_replica_closes() {
 async fn leadership_is_not_transferred_to_a_follower_that_has_stopped() {
     for (stopped, remaining) in [(NodeId(1), NodeId(3)), (NodeId(3), NodeId(1))] {
         let mut cluster = Cluster::new(3);
-        // The stopped follower then counts as in sync, and only a transfer changes the leader.
+        // With these long timeouts, the stopped follower still counts as in sync, and only a
+        // transfer changes the leader.
         cluster.timing.election_min = Duration::from_mins(10);
         cluster.timing.election_max = Duration::from_mins(11);
         cluster.start_all().await;

@@ -121,7 +121,7 @@ async fn a_low_disk_takes_the_records_of_a_voter_but_not_of_a_learner() {
     wait_for_copy(&cluster, ample).await;
     assert_eq!(cluster.group(low, 1).log().state().next_offset.get(), 0);
 
-    // Without a broker, only a start measures the disk.
+    // Restart the node, because without a broker the disk is measured only at startup.
     cluster.stop(low).await;
     disks[1].limit_space(None);
     cluster.start(low).await;

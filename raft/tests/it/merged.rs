@@ -68,7 +68,7 @@ async fn cancelled_proposers_do_not_block_a_merge() {
     let leader = cluster.group(cluster.leader(1).await, 1);
     let pairs = pairs();
     let (last, others) = pairs.split_last().unwrap();
-    // Each is polled once, which is enough to join a merge.
+    // Poll each proposal once, which is enough to join a merge, and then cancel it.
     drop(join_all(others.iter().map(|it| propose(&leader, it, ANY_SIZE))).now_or_never());
     let outcome = propose(&leader, last, ANY_SIZE).await;
     assert!(matches!(outcome, Outcome::Appended(_)), "{outcome:?}");

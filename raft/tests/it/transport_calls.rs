@@ -336,7 +336,8 @@ async fn a_large_node_spreads_its_groups_over_several_data_connections() {
         let calls = futures::future::join_all((0..200).map(|it| call_data(&one, it, "x".into())));
         let release = async {
             let all = wait_until("every connection has a call", || two.handler.running() == 8);
-            // Calls that were queued before their connection was up stay on the first one.
+            // A round may time out, because calls that were queued before their connection was up
+            // stay on the first connection.
             drop(tokio::time::timeout(Duration::from_millis(500), all).await);
             two.handler.open_gate();
         };

@@ -223,13 +223,15 @@ impl<'a, S: Stream<Item = Request> + Unpin> Pipeline<'a, S> {
         if request.entries.is_empty() {
             let is_urgent = !self.in_flight.is_empty() || self.follower.wants_prompt_commits();
             let delayed = superseded.map_or(now + COMMIT_DELAY, |(_, due)| due);
-            // Nothing on a follower waits for the commit of records, unless it serves consumers.
-            // The next heartbeat tells it, in a frame that many groups share.
+            // Drop a commit update that follows records unless it is urgent, because only a
+            // follower that serves consumers waits for it. The next heartbeat carries the commit
+            // index, in a frame that many groups share.
             if is_urgent || !self.follows_records {
                 self.held = Some((request, if is_urgent { now } else { delayed }));
             }
         } else if self.class_in_use().is_some_and(|class| leaves_connection(class, &request)) {
-            // On the other connection, this request could overtake those in flight.
+            // Hold the request, because it needs the other connection, where it could overtake the
+            // requests in flight.
             self.held = Some((request, now));
         } else {
             self.send(request);

@@ -148,7 +148,7 @@ impl Cluster {
         self.delay = delay;
         for from in self.ids() {
             for to in self.ids().into_iter().filter(|to| *to != from) {
-                // The target is known once its node runs.
+                // The proxy gets its target address when the target node starts.
                 self.proxies.insert((from, to), Link::start("", Fault::Delay(delay)).unwrap());
             }
         }
