@@ -93,7 +93,8 @@ pub(crate) fn judge(
     if writes < durable {
         return Err(Damage::WentBack { durable, writes });
     }
-    // An earlier release changes rows without stamping them.
+    // A mismatch is not damage if the seal is broken, because an earlier release changes rows
+    // without stamping them.
     if seal != Seal::Broken && !matches_stamp {
         return Err(Damage::ChecksumMismatch);
     }

@@ -194,7 +194,8 @@ fn counts_inodes(disk: &dyn Disk, dir: &Path, size: FileSystemSize) -> bool {
         return true;
     }
     let path = dir.join(INODE_TEST_FILE);
-    // If this fails, so does the removal, unless a crash has left the file behind.
+    // Ignore a failure, because the removal then fails too, unless a crash has left the file
+    // behind.
     drop(disk.create(&path));
     disk.remove(&path).is_err() || !disk.room(dir).is_ok_and(has_none)
 }

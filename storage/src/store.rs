@@ -168,7 +168,8 @@ impl PinnedLog {
         if !inner.lock().get(group).is_some_and(|current| Arc::ptr_eq(current, slot)) {
             return Err(io::Error::other(format!("log of group {group} was removed")));
         }
-        // A log that damage has failed is repaired from its files, as after a restart.
+        // Close a log that failed because of damage, so that it is repaired from its files, as
+        // after a restart.
         close_failed(&mut open, |fault| fault == Fault::Damaged);
         let Some(core) = open.clone() else {
             return work(AnyLog::Unopened(UnopenedLog { shared: &inner.shared, group: *group }));
@@ -462,7 +463,8 @@ impl Store {
         let engine = &self.inner.shared.engine;
         engine.close()?;
         if self.inner.options.engine == EngineKind::Sled {
-            // If the database goes back, only these ends show what each log has lost.
+            // Record a clean stop only if the end of every log is recorded, because only those ends
+            // show what each log has lost if the database reverts to an earlier state.
             let Some(marked) = marked else { return Ok(()) };
             let marked: BTreeSet<GroupId> = marked.iter().map(|core| core.group()).collect();
             let has_all = engine.groups()?.iter().all(|group| marked.contains(group));
@@ -524,7 +526,7 @@ fn open_shared(
         }
         opened => opened?,
     };
-    // A tool's rewrite would leave files that its user owns.
+    // Only a node shrinks the store, because a tool would leave files owned by the user who ran it.
     if purpose == Purpose::Node {
         state = shrink(state, &state_dir, space.current().free, memory)?;
     }
@@ -602,7 +604,8 @@ fn open_state(
     }
     check_engine_kind(&state, options)?;
     if !condition.was_sealed && last_stop(&state)? == LastStop::Clean {
-        // An earlier release may have run and crashed since.
+        // Do not trust the recorded clean stop, because an earlier release may have run and crashed
+        // since.
         set_last_stop(&state, LastStop::Unknown)?;
         state.durable_flush()?;
     }

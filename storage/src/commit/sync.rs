@@ -6,7 +6,8 @@ use std::time::Instant;
 
 /// Runs one barrier for all logs of a task. A failure fails them all.
 pub(super) fn barrier(shared: &SharedLogResources<LogCore>, task: &Task<LogCore>) {
-    // A log can fail after these writes, in a later write that overlapped its previous sync.
+    // Skip failed logs. A log can fail after these writes, in a later write that overlapped its
+    // previous sync.
     let turns: Vec<_> = task.turns.iter().filter(|turn| turn.log.failure().is_none()).collect();
     let mut dirty: Vec<SegmentId> =
         turns.iter().flat_map(|turn| turn.pending.dirty.iter().copied()).collect();

@@ -33,8 +33,8 @@ pub(super) fn execute(
     if has_failed {
         pending.clear_writes();
     }
-    // A sync task completes them after every earlier sync. For a failed log, a callback thus also
-    // shows that its files are no longer in use.
+    // Leave these operations to a sync task, which completes them after every earlier sync. A
+    // failed log's callback thus also shows that its files are no longer in use.
     pending.needs_barrier |= *is_behind_sync || has_failed;
 }
 

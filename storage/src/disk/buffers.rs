@@ -39,7 +39,8 @@ pub(super) fn filled(len: usize, fill: impl FnOnce(&mut [u8]) -> bool) -> Option
         return fill(&mut buffer).then(|| buffer.into());
     }
     let mut spares = SPARES.lock();
-    // A larger one would hold much more memory than its read has reserved.
+    // Reuse only a buffer of about the right size, because a larger one would hold much more memory
+    // than the read has reserved.
     let fitting = spares.iter().rposition(|spare| (len..=len + len / 4).contains(&spare.len()));
     let spare = fitting.map(|index| spares.remove(index));
     drop(spares);

@@ -158,7 +158,8 @@ impl ReadPlan {
     pub fn bytes_within(&self, memory: usize) -> usize {
         let whole = self.memory();
         let bytes = self.bytes.saturating_mul(memory.min(whole)) / whole;
-        // The first span is read in any case, which for a pack is much more than its first batch.
+        // Allow at least `first_bytes`, because the first span is always read. For a pack, that is
+        // much more than its first batch.
         bytes.max(self.first_bytes).min(self.bytes).min(self.bytes_max)
     }
 }

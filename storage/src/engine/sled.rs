@@ -442,7 +442,8 @@ impl Engine for SledEngine {
         let end = self.segment_end(segment)?;
         self.remove_rows(segment.group, segment.first, end)?;
         self.forget(segment)?;
-        // The purge point would remove a revived segment again, but nothing repeats a truncation.
+        // Make a truncation durable now, because nothing would repeat it after a crash. The purge
+        // point removes a purged segment again if it returns.
         if end.is_some() { self.database.durable_flush() } else { self.database.flush_rewrite() }
     }
 

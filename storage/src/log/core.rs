@@ -157,7 +157,8 @@ impl LogCore {
     }
 
     pub(super) fn lock_writer(&self) -> MutexGuard<'_, ()> {
-        // A truncation or a purge reads from the disk under this lock.
+        // Waiting for this lock counts as waiting for the disk, because a truncation or a purge
+        // reads from the disk under it.
         self.writer.try_lock().unwrap_or_else(|| wait_for_disk(|| self.writer.lock()))
     }
 
@@ -221,7 +222,7 @@ impl LogCore {
             self.shared.totals.record_fault(Fault::Damaged);
         }
         let mut inner = self.lock();
-        // Stand-ins or compacted batches may fill them.
+        // The holes may be filled with stand-ins or compacted batches, which are not plain.
         if let Some(last) = holes.last() {
             inner.end_plain_batches(last.offsets.end);
         }

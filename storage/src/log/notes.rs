@@ -101,8 +101,8 @@ impl LogCore {
         self.record_durable()?;
         let state = self.state();
         let Some(position) = state.last else { return Ok(()) };
-        // Replicas that guessed the terms of the same destroyed entries could guess differently,
-        // and would then neither heal nor follow each other.
+        // Record the terms too. Replicas that had to guess the terms of the same destroyed entries
+        // could guess differently, and would then neither heal nor follow each other.
         let terms = self.lock().catalogue.active.as_ref().map(|active| active.terms.clone());
         if let Some(terms) = terms.filter(|terms| terms.as_slice().len() > 1) {
             let row = codec::encode(&terms);

@@ -110,7 +110,8 @@ impl LogCore {
     pub(super) fn plan(&self, plan: &mut ReadPlan) {
         let packs = self.packs();
         for summary in packs.as_ref().map_or(&[][..], |packs| packs.packs_after(plan.next)) {
-            // The read reports a failure, or finds the packs that have replaced this one.
+            // End the plan if the header is unavailable. The read then reports the failure, or
+            // finds the packs that have replaced this one.
             let Ok(Some(header)) = self.header(summary.index) else { return };
             let bytes = usize::try_from(header.payload_len).unwrap_or(usize::MAX);
             let offsets = usize::try_from(summary.end.get() - plan.next.get());

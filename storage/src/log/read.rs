@@ -83,7 +83,8 @@ impl LogCore {
         let inner = self.lock();
         let generation = inner.generation;
         let from = range.start.max(inner.first_index());
-        // The cache is bypassed, because an idle log stays in it for as long as the node runs.
+        // Scrub durable entries even if the tail cache has them, because an idle log stays in the
+        // cache for as long as the node runs.
         let end = range.end.min(inner.watermarks.durable().max(inner.tail.first()));
         let Some(first) = inner.catalogue.segment_containing(from).filter(|_| from < end) else {
             return Ok(None);
@@ -236,8 +237,8 @@ impl LogCore {
     fn skip_earlier(&self, range: &Range<Index>, timestamp: i64) -> Index {
         let inner = self.lock();
         let generation = inner.generation;
-        // The engine's entries may be outdated from the tail cache on, and a lookup must not pass a
-        // hole without an error.
+        // Stop at the tail cache, because the engine's entries may be outdated from there on. Stop
+        // at a hole too, because a lookup must not pass one without an error.
         let mut below = range.end.min(inner.tail.first());
         if let Some(hole) = inner.damage.hole_from(range.start) {
             below = below.min(hole.entries.start);

@@ -169,7 +169,7 @@ impl LogCore {
 
         let mut ends = Vec::new();
         for pack in packs.iter().flat_map(|packs| packs.index.packs()) {
-            // Compaction shrinks a pack, so its size is not part of the index.
+            // Read the size from the header. The index omits it, because compaction shrinks packs.
             let Some(header) = self.header(pack.index)? else { continue };
             ends.push(SealedEnd {
                 marker: Marker { position: header.position, next_offset: pack.end },

@@ -28,7 +28,7 @@ pub fn surplus_checkpoints(sizes: &BTreeMap<Index, u64>, purge_point: Option<Ind
         return Vec::new();
     }
 
-    // With this distance between them, at most `allowed` fit strictly between the two ends.
+    // At this spacing, at most `allowed` checkpoints fit strictly between the two ends.
     let distance = (last.get() - first.get()).div_ceil(allowed + 1);
     let mut previous = *first;
     let mut surplus = Vec::new();

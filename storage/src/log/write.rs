@@ -296,7 +296,7 @@ impl LogCore {
 
     /// Waits until no task uses the files of this failed log, so that it can be opened again.
     pub(crate) fn await_tasks(self: &Arc<Self>) {
-        // The result is the log's failure.
+        // Ignore the result, which only repeats the log's failure.
         drop(self.push_and_wait(OpKind::Sync)());
     }
 

@@ -42,10 +42,12 @@ pub(super) fn open(dir: &Path, cache_bytes: usize) -> io::Result<Opened> {
     let (seal, sealed_writes) = seal::read(dir)?;
     let path = dir.join(second_copy::FILE);
     let file = RowFile::open(&path)?;
-    // The seal's number reveals a database that went back even if the copy is lost.
+    // The seal also stores the number of a durable write, so a database that lost writes is
+    // detected even without the copy.
     let durable = sealed_writes.max(file.as_ref().map_or(0, |file| file.header.writes));
     let is_copy_intact = match &file {
-        // A release that breaks the seal changes rows without updating the copy.
+        // The copy is stale if the seal is broken, because an earlier release changes rows without
+        // updating it.
         Some(file) => seal != Seal::Broken && file.header.writes == durable && file.is_intact()?,
         None => false,
     };
@@ -53,7 +55,7 @@ pub(super) fn open(dir: &Path, cache_bytes: usize) -> io::Result<Opened> {
 
     let source = file.as_ref().filter(|file| is_copy_intact && file.header.has_rows);
     let mut finding = None;
-    // The correction must precede the opening, at which sled erases what follows a flipped bit.
+    // Correct a flipped bit before opening the database, because sled erases all that follows one.
     if source.is_none() && sled_file::correct_bits(dir)?.is_corrected {
         finding = Some("state/db has a flipped bit; it is corrected at startup".to_owned());
     }
@@ -85,7 +87,7 @@ pub(super) fn open(dir: &Path, cache_bytes: usize) -> io::Result<Opened> {
         finding = Some(format!("{damage}; it is rebuilt from the database at startup"));
     }
     if seal != Seal::Intact {
-        // An earlier release may have changed rows without stamping them.
+        // Stamp the rows again, because an earlier release may have changed them without a stamp.
         summary.writes += 1;
         tables.stamp(summary, summary)?;
         tables.database.durable_flush()?;
@@ -95,7 +97,8 @@ pub(super) fn open(dir: &Path, cache_bytes: usize) -> io::Result<Opened> {
     let mut file = file.map_or_else(|| RowFile::create(&path), Ok)?;
     let is_equal = (file.header.writes, file.header.digest) == (summary.writes, summary.digest);
     if is_copy_intact && is_equal {
-        // A killed process may have left its last commit only in the page cache.
+        // Commit again, because a killed process may have left its last commit only in the page
+        // cache.
         file.commit(summary)?;
     } else {
         // Later flushes copy the rows in slices, because a file without rows is due for a rewrite.

@@ -127,7 +127,8 @@ impl SecondCopy {
 
     /// Returns whether there was space for `changes`.
     fn append(&mut self, changes: &[u8], summary: Summary) -> io::Result<bool> {
-        // Without room for a rewrite, the file would grow into the space that the database needs.
+        // Stop appending if there is no space for a rewrite, because the file would grow into the
+        // space that the database needs.
         if self.is_oversized(summary) && !self.is_rewriting() && !self.has_room(summary) {
             return Ok(false);
         }

@@ -385,7 +385,8 @@ fn the_journal_restores_its_entries_to_a_destroyed_file_whose_end_stays_in_doubt
     for len in [None, Some(0), Some(HEADER_BYTES + 100)] {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path(), EngineKind::Segment);
-        // Together they would exceed a sixteenth of a segment, and bypass the journal.
+        // Append the entries one by one, because together they would exceed a sixteenth of a
+        // segment and bypass the journal.
         for index in 0..5 {
             append(&store.log(GROUP).unwrap(), vec![data(1, index, batch(2, 100, index))]);
         }

@@ -153,7 +153,7 @@ fn block_commit_thread(log: &Log, index: u64) -> mpsc::Sender<()> {
 
 #[test]
 fn appends_of_many_logs_share_one_barrier() {
-    // From 32 waiting logs, those that have arrived are written during the previous barrier.
+    // Once 32 logs are waiting, their appends are written during the previous barrier.
     for (engine, waiting, writes_max) in [
         (EngineKind::Segment, 31, 1),
         (EngineKind::Sled, 31, 1),

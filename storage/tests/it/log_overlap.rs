@@ -191,7 +191,8 @@ fn finish(completion: &Receiver<io::Result<()>>) {
 fn thirty_two_logs_are_synced_at_the_same_time() {
     let fixture = Fixture::new(32);
     for log in &fixture.logs {
-        // A direct sync leaves nothing for the end of a lap, which would also wait at the gate.
+        // Start with a large append, which is synced directly. A journaled one would be synced at
+        // the end of a lap, and that sync would also wait at the gate.
         finish(&start(log, LARGE));
     }
     fixture.gate.close(0..32);

@@ -62,7 +62,7 @@ fn data_offset(file: &File, offset: u64, found: Result<u64, Errno>) -> io::Resul
     match found {
         Ok(data) => Ok(Some(data)),
         Err(Errno::NXIO) => Ok(None),
-        // Any byte may be data.
+        // The file system cannot report holes, so treat the whole file as data.
         Err(error) if HOLES_UNSUPPORTED.contains(&error) => {
             Ok((offset < file.metadata()?.len()).then_some(offset))
         }

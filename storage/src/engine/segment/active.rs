@@ -58,7 +58,8 @@ impl ActiveSegmentWriter {
         let record = SyncRecord::of_write(last.header.position, end, &slices);
         let written = self.file.file.write_all_at(end, &mut slices);
         written.map_err(|error| self.file.poison_with("write", &error))?;
-        // A sync announces every entry that it makes durable, so the record precedes the extent.
+        // Update the sync record before publishing the extent, because a sync must announce every
+        // entry that it makes durable.
         self.file.sync_record.lock().append(record);
         self.file.publish(|extent| {
             for frame in frames {

@@ -45,8 +45,8 @@ pub(super) fn sync_each(
     threads: usize,
     sync: impl Fn(&Arc<SegmentFile>) -> io::Result<()> + Sync,
 ) -> io::Result<()> {
-    // Concurrent syncs finish in any order. The seeds are random, so one thread has no fixed order
-    // either, and a simulation meets them all.
+    // Sort by the files' random checksum seeds, so that a single thread also syncs in any order, as
+    // concurrent threads do. A simulation then covers all orders.
     let mut remaining: Vec<_> = files.iter().collect();
     remaining.sort_unstable_by_key(|file| file.seed.get());
     let remaining = Mutex::new(remaining);

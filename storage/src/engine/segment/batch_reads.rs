@@ -35,7 +35,8 @@ impl SegmentFile {
                     break;
                 }
             }
-            // The rest of the first stride may have only emptied batches.
+            // The first batch may be in a later stride, because the rest of the first stride may
+            // have only emptied batches.
             if start.offset < from
                 && let Some(span) = spans().skip(1).find(|span| span.bytes > 0)
             {
@@ -137,7 +138,8 @@ impl SegmentFile {
         let mut cursors = self.cursors.lock();
         cursors.retain(|cursor| *cursor != to);
         if cursors.len() == CURSORS_MAX {
-            // While there is room, the old position stays for a consumer that follows this one.
+            // Drop the old cursor only if the list is full, because another consumer may follow
+            // this one.
             let replaced = cursors.iter().position(|cursor| *cursor == from);
             cursors.remove(replaced.unwrap_or(0));
         }
@@ -162,7 +164,8 @@ fn chunk_bytes(extent: &Extent, start: Boundary, read: &BatchRead) -> u64 {
                 break;
             }
         } else if excess > 0 && last.offset >= read.next {
-            // This covers the small batches that fit, and the header of the first that does not.
+            // Read enough for the small batches that fit, and for the header of the first one that
+            // does not.
             return end.position - excess - start.position;
         }
         last = end;

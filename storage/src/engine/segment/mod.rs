@@ -269,7 +269,7 @@ impl SegmentEngine {
         id: SegmentId,
         inspect: impl FnOnce(&SegmentFile) -> T,
     ) -> Option<T> {
-        // A replacement holds this lock while it waits for the disk.
+        // Do not wait for this lock, because a replacement holds it while it waits for the disk.
         let slots = self.slots.try_read()?;
         let file = match slots.get(&id)? {
             SegmentSlot::Active(active) => Arc::clone(active.file()),
@@ -509,7 +509,8 @@ impl SegmentEngine {
         let seed = ChecksumSeed::from_salt(header.salt);
         let scan = scan::scan(&*file, seed, segment.first, known)?;
         let decision = scan.observations.decide();
-        // The length must be durable, and that of a damaged file is evidence: see `has_lost_end`.
+        // Restore the full length durably, but only for an intact file, because `has_lost_end` uses
+        // the length of a damaged one as evidence.
         if file.len()? < self.segment_bytes && decision == TailRecoveryDecision::Intact {
             file.set_len(self.segment_bytes)?;
             file.sync_data()?;
@@ -779,7 +780,8 @@ impl Engine for SegmentEngine {
             // A deleted file keeps its contents for as long as it is open.
             None => match self.segment_file(segment) {
                 Ok(unlinked) => open(Arc::clone(&unlinked.file))?
-                    // An earlier version may have been copied over it.
+                    // Check the seed, because an earlier version of the segment may have been
+                    // copied over the file.
                     .filter(|search| search.seed() == unlinked.seed)
                     .map(FileSearch::in_need_of_rewrite),
                 Err(_closed) => None,

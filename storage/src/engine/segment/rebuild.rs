@@ -99,7 +99,7 @@ impl Rebuild for FileRebuild {
 
     fn install(&mut self, _end: Index) -> io::Result<()> {
         let Self { engine, segment, spare, .. } = &*self;
-        // The damage may have taken the directory too.
+        // Create the directory, because the damage may have removed it too.
         engine.disk.create_dir(&engine.group_dir(segment.group))?;
         engine.disk.sync_dir(&engine.segments_dir)?;
         // A file of which no frame could be attributed to the segment may still have records.
@@ -119,7 +119,8 @@ impl Rebuild for FileRebuild {
 
 impl Drop for FileRebuild {
     fn drop(&mut self) {
-        // An installed file no longer has this name, and the next start removes any other.
+        // Ignore a failure: an installed file no longer has this name, and the next start removes a
+        // leftover one.
         drop(self.engine.spares.discard(&self.spare.path));
     }
 }

@@ -117,8 +117,8 @@ impl FileSearch {
         while let Some((position, frame)) = self.next_valid_header()? {
             self.advance(position, &frame.header);
         }
-        // A file that is full up to its original length, which is whole pages, may have as little
-        // room left.
+        // A length of whole pages does not count as a cut header, because a full file of its
+        // original length can also have less than a header left.
         let is_in_header = self.position < self.len
             && self.len < self.position + to_u64(FRAME_HEADER_BYTES)
             && !self.len.is_multiple_of(HEADER_BYTES);

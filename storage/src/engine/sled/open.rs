@@ -29,7 +29,8 @@ impl Salvaged {
     /// Returns whether the logs will notice all that these rows lack.
     fn is_safe(self, counts: Option<Counts>, last_stop: LastStop) -> bool {
         let is_complete = counts.is_some_and(|it| self.writes >= it.durable);
-        // A log notices a missing entry, but a removed or replaced one that returns looks intact.
+        // A log detects a missing entry, but not a removed or replaced entry that reappears, so the
+        // rows must include the last rewrite.
         let revives = self.has_rows && counts.is_none_or(|it| self.writes < it.last_rewrite);
         is_complete || (last_stop == LastStop::Clean && !revives)
     }
@@ -55,7 +56,8 @@ pub(super) fn open(
         let partial = original.with_extension("partial");
         let copied = fs::copy(dir.join(DATA_FILE), &partial)
             .and_then(|_| fs::File::open(&partial)?.sync_all());
-        // A power cut leaves gaps too, so a lack of space must not prevent the start.
+        // Only warn if the copy fails. An ordinary power cut leaves gaps too, so a lack of space
+        // must not prevent the start.
         if let Err(error) = copied.and_then(|()| fs::rename(&partial, &original)) {
             tracing::warn!(%error, "cannot copy entries/db before its recovery");
             drop(fs::remove_file(partial));
@@ -135,7 +137,8 @@ fn salvage(
     let scratch = new.join("source");
     let original = Some(dir.join(ORIGINAL_FILE)).filter(|path| path.exists());
     if source.is_none() {
-        // sled derives its other files from the data file, but erases all that follows damage.
+        // Open a copy, because sled erases all that follows damage. The data file suffices, because
+        // sled derives its other files from it.
         fs::create_dir(&scratch)?;
         fs::copy(dir.join(DATA_FILE), scratch.join(DATA_FILE))?;
         source = unless_damaged(|| open(&scratch))?;

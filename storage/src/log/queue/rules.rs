@@ -72,16 +72,17 @@ impl LogStatus {
     /// Returns the task that may execute the log's waiting operations.
     pub(super) fn write_need(self) -> Option<TaskKind> {
         if matches!(self.sync_need(), Some(TaskKind::OwnSync | TaskKind::VoteSync)) {
-            // The sync starts first, so that a stream of writes cannot postpone it.
+            // Start the due sync before any write, so that a stream of writes cannot postpone it.
             return None;
         }
         match (self.next_op?, self.syncing) {
             (OpClass::Exclusive, None) if self.due_sync.is_none() => Some(TaskKind::Exclusive),
-            // It would delay earlier acknowledgements, or change files under their sync.
+            // An exclusive operation would delay earlier acknowledgements, or change files that are
+            // being synced.
             (OpClass::Exclusive, _)
             // A failed write poisons its file, which would fail the barrier of all other logs.
             | (_, Some(Syncing::Shared))
-            // It would complete before the earlier operations.
+            // A buffered operation would complete before the earlier ones that await the sync.
             | (OpClass::Buffered, Some(Syncing::Awaited)) => None,
             // A power cut must not lose more than one interval of acknowledged records.
             (OpClass::Buffered, _) if self.is_overdue => None,
@@ -151,8 +152,8 @@ impl Running {
             && has_own_room
             && ready(TaskKind::SharedWrite) >= WRITE_AHEAD_LOGS_MIN;
         let is_sync_next = self.shared == SharedPhase::Written && ready(TaskKind::SharedSync) > 0;
-        // The sync waits for the writes ahead, which would otherwise need one more. No further one
-        // begins meanwhile.
+        // A shared sync waits for the writes that ran ahead, which would otherwise need another
+        // sync. No further write runs ahead meanwhile.
         let is_written = self.ahead == 0;
         let candidates = [
             (TaskKind::SharedSync, is_sync_next && is_written),

@@ -172,7 +172,8 @@ impl<L> Schedule<L> {
         };
         let kind = self.running.choose(ready, self.paused_until.is_some())?;
         if kind == TaskKind::OwnSync {
-            // They share their slots, and shared writes add syncs without needing one.
+            // Own syncs and own writes share their slots, so serve the one that has waited longest.
+            // Shared writes add own syncs without using a slot, and could starve own writes.
             return self.lists.longest_waiting([TaskKind::OwnSync, TaskKind::OwnWrite]);
         }
         Some(kind)
@@ -287,7 +288,7 @@ impl<L> LogWork<L> {
     }
 
     fn status(&self, limits: JournalLimits) -> LogStatus {
-        // A log that is being written needs nothing else.
+        // `pending` is `None` while a write runs, and the log needs no other task until it ends.
         let Some(pending) = &self.pending else { return LogStatus::default() };
         let sync = if pending.has_vote {
             TaskKind::VoteSync

@@ -35,7 +35,8 @@ impl DamageNote {
     }
 
     pub(super) fn add(&mut self, segment: Index) {
-        // A list that began earlier would shorten the unlisted range.
+        // Do not list a segment that is already covered, because the unlisted range ends at the
+        // first listed segment and would shrink.
         if self.covers(segment) {
             return;
         }

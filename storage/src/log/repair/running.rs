@@ -174,7 +174,7 @@ impl LogCore {
 
     /// Replaces a segment, and verifies the result.
     fn install(&self, mut filling: Filling) -> io::Result<()> {
-        // The copy and its sync precede the lock, which blocks appends.
+        // Finish and sync the copy before taking the lock, which blocks appends.
         filling.complete()?;
         let bounds = filling.survey.bounds.clone();
         {

@@ -60,7 +60,7 @@ impl Bounds {
         Self {
             id: SegmentId { group, first: sealed.first },
             base_offset: sealed.base_offset,
-            // The row has the term of every entry.
+            // This value is not needed, because a sealed segment's row has the term of every entry.
             previous_term: Term::ZERO,
             end: End::Sealed(sealed.clone()),
         }
@@ -84,7 +84,8 @@ impl Bounds {
         let is_damaged = |found: &io::Result<Found>| {
             found.as_ref().is_ok_and(|found| found.condition == Condition::Damaged)
         };
-        // The condition of a damaged frame does not show whether it is also unproven.
+        // Judge by the first undamaged frame, because the condition of a damaged frame does not
+        // show whether it is also unproven.
         let first = search(self.id.first)?.find(|found| !is_damaged(found)).transpose()?;
         if first.is_some_and(|first| first.condition == Condition::Unproven) {
             let last = search(self.id.first)?.try_fold(None, |_, found| found.map(Some))?;

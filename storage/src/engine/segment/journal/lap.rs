@@ -41,7 +41,8 @@ impl Lap {
         let first = journal.get(to_usize(RECORDS_POSITION)..).and_then(RecordPrefix::read);
         let has_both_headers = JournalHeader::count(journal) == 2;
         if !has_both_headers && first.is_some_and(|it| it.lap.checked_sub(1) == Some(header.lap)) {
-            // Earlier releases keep one header of each lap.
+            // The records belong to the next lap, so its header is lost. Earlier releases keep only
+            // one copy of each lap's header.
             return Self::lost("the header of its last lap is not intact");
         }
         let mark = Mark::read(journal, header).unwrap_or_default();

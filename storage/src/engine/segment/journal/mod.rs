@@ -157,7 +157,7 @@ impl Journal {
         let mut content = file.as_deref().map(read_all).transpose()?.unwrap_or_default();
         let header = JournalHeader::read(&content)?;
         let read_segment = |segment, position, buffer: &mut [u8]| {
-            // The record's checksum reveals a failure.
+            // Ignore a failed read, because the record's checksum then fails.
             drop(self.disk.open(&path_of(segment)).and_then(|file| file.read_at(position, buffer)));
         };
         // A new store has no journal, and a crash during its creation leaves one without a header.
@@ -222,7 +222,7 @@ impl Journal {
     pub(super) fn try_commit(&self, files: &[Arc<SegmentFile>]) -> io::Result<bool> {
         let ranges: Vec<_> = files.iter().map(|file| (file, file.unsynced())).collect();
         let total: u64 = ranges.iter().map(|(_, range)| range.end - range.start).sum();
-        // The lock may be held for the end of a closed lap.
+        // Check for a closed lap before locking, because the thread that ends it may hold the lock.
         if !is_worth_journaling(files.len(), total) || self.is_lap_closed() {
             return Ok(false);
         }
@@ -310,7 +310,8 @@ impl Journal {
     /// Syncs the segments that have bytes in this lap, and starts an empty one.
     pub(super) fn end_lap(&self) -> io::Result<()> {
         {
-            // A barrier holds this lock from the registration of its files to its record.
+            // Close the lap under this lock, because a barrier holds it from registering its files
+            // until it has written its record.
             let state = self.state.lock();
             self.contents.lock().is_closed |= state.next_number > 0;
         }
@@ -378,7 +379,8 @@ impl Journal {
         }
         let claim = self.contents.lock().segments.get(&segment).cloned();
         let Some(Claim { seed, unsynced }) = claim else { return Ok(()) };
-        // A crash may leave the present file in place.
+        // Sync the present file before its records become obsolete, because a crash may leave it in
+        // place.
         unsynced.map_or(Ok(()), |file| file.write_back())?;
         self.write_settled(segment, seed)
     }
@@ -393,7 +395,8 @@ impl Journal {
         }
         if !self.size.has_reserved_room(state.position) {
             drop(state);
-            // The end of the lap makes all its records obsolete.
+            // There is no space for the record, so end the lap, which makes all its records
+            // obsolete.
             return self.end_lap().map_err(|error| {
                 let reason = format!("it is full, and a file in it cannot be synced: {error}");
                 self.with_path(&corrupt_journal(&reason))
@@ -437,7 +440,8 @@ impl Journal {
 
     /// Returns the number of files that the journal has open, which is 0 or 1.
     pub(super) fn open_files(&self) -> usize {
-        // The lock is held during syncs, and its holder has the file open or is creating it.
+        // Do not wait for the lock, which is held during syncs. Its holder has the file open or is
+        // creating it.
         usize::from(self.state.try_lock().is_none_or(|state| state.file.is_some()))
     }
 
