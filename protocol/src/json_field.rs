@@ -27,7 +27,8 @@ impl<'a> Visitor<'a> for Members<'a, '_> {
 
     fn visit_map<A: MapAccess<'a>>(self, mut object: A) -> Result<(), A::Error> {
         while let Some(Name(name)) = object.next_key::<Name<'a>>()? {
-            // A raw value is scanned twice, and an ignored one once.
+            // Skip unwanted fields with `IgnoredAny`, which scans them once. A raw value is scanned
+            // twice.
             if (self.is_wanted)(&name) {
                 (self.visit)(&name, object.next_value()?);
             } else {

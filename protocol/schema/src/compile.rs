@@ -146,7 +146,8 @@ impl Schema {
                 return Err(Error::new("only a Protobuf schema has messages to name"));
             }
             Compiled::Avro(schema) => schema.encode(json, dialect)?,
-            // JSON only shrinks, and its input has met the decoder's limits.
+            // A JSON record is always readable, because encoding never enlarges the input, which
+            // has met the decoder's limits.
             Compiled::Json(schema) => (schema.encode(json)?, true),
         };
         let record = [[0].as_slice(), &id.to_be_bytes(), &payload].concat();

@@ -108,7 +108,8 @@ fn lz4(frame: &[u8], bytes_max: usize) -> Result<Vec<u8>, DecompressionFailure> 
     for (code, _) in LZ4_BLOCK_SIZES.iter().filter(|(_, bytes)| *bytes >= estimated_size(frame)) {
         let Some((header, blocks)) = with_smaller_blocks(frame, *code) else { break };
         match lz4_frame(&header, blocks, bytes_max) {
-            // A block may be larger. Only the frame's own header decides that it is corrupt.
+            // A block may exceed the guessed size, so try the next size. The frame is corrupt only
+            // if it also fails with its own header.
             Err(DecompressionFailure::Corrupt(_)) => {}
             decided => return decided,
         }
@@ -141,7 +142,7 @@ fn with_smaller_blocks(frame: &[u8], code: u8) -> Option<(Vec<u8>, &[u8])> {
     let [old, new] = [sizes, (sizes & !BLOCK_SIZE_BITS) | (code << 4)]
         .map(|sizes| [&[flags, sizes], content_size].concat());
     let checksum_of = |descriptor| XxHash32::oneshot(0, descriptor).to_le_bytes()[1];
-    // A wrong checksum stays wrong.
+    // Adjust the checksum instead of recomputing it, so that a corrupt header is still rejected.
     let checksum = checksum ^ checksum_of(&old) ^ checksum_of(&new);
     Some(([&LZ4_FRAME_MAGIC[..], &new, &[checksum]].concat(), blocks))
 }

@@ -54,9 +54,9 @@ pub(super) fn from_json(
 /// what its bytes become.
 fn json_bytes_max(kind: &Type, json: &Json<'_>, depth: usize) -> usize {
     let from_schema = match kind {
-        // In the standard encoding, the tag of a union can add a level to each level.
+        // The standard encoding wraps a union's value in its tag, which can double the depth.
         _ if 2 * depth > DEPTH_MAX => return usize::MAX,
-        // Its default is raw bytes, which may be malformed.
+        // The default of a big decimal is raw bytes, which may be malformed.
         Type::BigDecimal => return usize::MAX,
         Type::Record(record) => record.fields.iter().map(|field| field.name.len()).sum(),
         Type::Enum(_) => json.text().map_or(0, str::len),

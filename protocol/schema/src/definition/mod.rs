@@ -46,7 +46,8 @@ impl Definition {
     pub fn parse(format: Format, text: &str, references: &[Reference]) -> Result<Self, Error> {
         let definition = Self::parse_again(format, text, references)?;
         Schema::compile(format, text, references)?;
-        // Printing can make a text longer than the limit, whereas compacting cannot.
+        // Check the printed text too, because printing a Protobuf schema can push it over the size
+        // limit. The other formats are only compacted.
         if format == Format::Protobuf && definition.text != text {
             Schema::compile(format, &definition.text, references)?;
         }

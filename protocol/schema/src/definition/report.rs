@@ -104,7 +104,8 @@ impl<'a> Report<'a> {
 
     pub(super) fn add(&mut self, path: &Path, rule: &'static str, message: impl Display) {
         if !self.is_full() {
-            // Both quote names from the schemas, so they need the same cleaning as an error.
+            // The path and the message quote names from the schemas, so `Error::new` limits their
+            // length and replaces control characters.
             let path = Error::new(&path.0).to_string();
             self.found.push(Incompatibility {
                 path,

@@ -83,7 +83,7 @@ impl<'a> Node<'a, MeteredJson> for Metered<&'a Value> {
     }
 
     fn to_value(&self) -> Cow<'a, Value> {
-        // The validator asks for this when it builds an error.
+        // Count an error here, because the validator calls this method when it builds one.
         meter::build_error();
         Cow::Borrowed(self.0)
     }

@@ -117,7 +117,8 @@ fn expanded_length(pattern: &str) -> usize {
                 last_item = last_item.saturating_mul(count);
                 total = total.saturating_add(last_item);
             }
-            // These may belong to a repetition, which can be repeated in turn.
+            // Keep `last_item`, because these characters may be part of a quantifier, and another
+            // quantifier may repeat the result.
             '0'..='9' | ',' | '}' | '?' | '*' | '+' => {
                 last_item = last_item.max(1);
                 total = total.saturating_add(1);

@@ -53,7 +53,8 @@ impl Validator {
             let patterns = survey.patterns.len();
             let share = PATTERN_MEMORY_MAX / patterns.max(1);
             let mut limit = if patterns == 0 { share } else { PATTERN_LIMIT_MIN.min(share) };
-            // Only the attempt with the whole share decides that a schema is invalid.
+            // Raise the size limit of the patterns after each failure. The schema is invalid only
+            // if it fails with the full `share`.
             let compiled = loop {
                 match compile(&schema, documents.clone(), limit) {
                     Err(_) if limit < share => limit = share.min(limit * PATTERN_LIMIT_GROWTH),
@@ -91,7 +92,7 @@ impl Validator {
 
 impl Drop for Validator {
     fn drop(&mut self) {
-        // Dropping also recurses along a chain of links.
+        // Dropping the validator recurses along chains of links, so it needs the deep stack too.
         if self.is_deep {
             with_stack(DEEP_STACK_BYTES, || self.compiled = None).ok();
         }

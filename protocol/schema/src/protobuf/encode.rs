@@ -207,7 +207,7 @@ impl<'a> Writer<'a> {
             };
             let mut entry = Payload::default();
             self.tagged(&mut entry, &keys, &key).map_err(|it| it.in_field(name))?;
-            // A number has several spellings.
+            // Compare the encoded keys, because different names can spell the same number.
             if !seen.insert(entry.0.clone()) {
                 return Err(Rejection::new("the key appears twice").in_field(name));
             }

@@ -90,7 +90,8 @@ fn duration(text: &str) -> Option<Members> {
 }
 
 fn field_mask(text: &str) -> Option<Members> {
-    // The paths become values, which the parser of the JSON has not counted.
+    // Limit the number of paths, because each becomes a value that the JSON parser has not counted
+    // towards its memory limit.
     if text.matches(',').count() > JSON_MEMORY_MAX / VALUE_BYTES {
         return None;
     }

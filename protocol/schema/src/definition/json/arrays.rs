@@ -24,7 +24,7 @@ impl<'a> Comparison<'a, '_> {
 
     fn check_items(&mut self, reader: &Node, writer: &Writer<'a>, mode: &Mode) -> Outcome {
         let declared = writer.parts().map(|part| part.prefix_items.len()).max().unwrap_or(0);
-        // This position stands for all that follow the longer tuple.
+        // The index `rest` represents all items beyond the longer of the two tuples.
         let rest = declared.max(reader.prefix_items.len());
         for index in 0..=rest {
             let schema = reader.item(index);
@@ -59,7 +59,8 @@ impl<'a> Comparison<'a, '_> {
 
     fn check_contains(&mut self, reader: Contains, writer: &Writer<'a>, mode: &Mode) -> Outcome {
         for written in writer.parts().filter_map(|part| part.contains) {
-            // A wider schema matches more items, which could exceed a maximum.
+            // If the reader has a maximum, the two schemas must be equivalent, because a wider one
+            // matches more items and could exceed the maximum.
             if reader.min <= written.min
                 && reader.max >= written.max
                 && self.is_wider(reader.schema, written.schema)?

@@ -85,7 +85,8 @@ pub(in crate::definition) fn compare(
     let written = comparison.written([writer.root])?;
     if !comparison.accepts(reader.root, &written)? {
         holds(comparison.check(reader.root, &written, &Mode::Explain(Path::root())))?;
-        // The verdict must not depend on the explanation, which can run in a circle of references.
+        // Circular references can leave the explanation empty. Add a generic reason then, because
+        // an empty report means that the schemas are compatible.
         if report.is_empty() {
             report.add(
                 &Path::root(),
@@ -235,8 +236,8 @@ impl<'a> Comparison<'a, '_> {
         let Some(first) = writer.undecided().next() else {
             return self.prove_directly(goal, writer, mode);
         };
-        // Keywords usually hold whatever the branch, whereas a choice usually mirrors one of the
-        // writer.
+        // Try the likelier proof first. A keyword usually holds in all of the writer's branches,
+        // whereas a choice of the reader usually mirrors one of the writer's choices.
         let is_choice = matches!(goal, Goal::Choice(_));
         if !is_choice && holds(self.prove_directly(goal, writer, &Mode::Trial))? {
             return Ok(());

@@ -17,8 +17,8 @@ impl<'a> Comparison<'a, '_> {
         let reader = self.reader.get(id);
         let writer = &writer.with_types(Types::OBJECT);
         self.check_required(reader, writer, mode)?;
-        // An enum usually tells the branches of a choice apart, so it ends the trial of a wrong
-        // branch soonest.
+        // Check enum properties first. They usually distinguish the branches of a choice, so the
+        // trial of a wrong branch fails early.
         self.report.spend(reader.properties.len())?;
         let mut properties = Vec::from_iter(&reader.properties);
         properties.sort_by_key(|(_, schema)| self.reader.get(**schema).values.is_none());
@@ -118,7 +118,8 @@ impl<'a> Comparison<'a, '_> {
             let matches = self.patterns.matches(pattern, name, self.report)?;
             is_additional &= matches != Some(true);
             if matches != Some(false) {
-                // A pattern that cannot be evaluated still matches in both schemas or in neither.
+                // Include the writer's schema for the same pattern. Even if the pattern cannot be
+                // evaluated, the name matches it in both schemas or in neither.
                 let same = writer.parts().filter_map(|part| part.pattern_properties.get(pattern));
                 let written = self.written(same.chain(&schemas).copied())?;
                 self.check(*schema, &written, mode)?;

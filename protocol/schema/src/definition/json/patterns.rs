@@ -21,7 +21,7 @@ impl<'a> Patterns<'a> {
         text: &str,
         report: &mut Report<'_>,
     ) -> Result<Option<bool>, Error> {
-        // A counted repetition can expand up to the limit.
+        // Charge for the worst case: a counted repetition can expand up to the size limit.
         let states =
             pattern.len() + if pattern.contains('{') { PATTERN_BYTES_MAX / STATE_BYTES } else { 1 };
         report.spend(steps_for(states.saturating_mul(text.len() + 1)))?;

@@ -119,10 +119,10 @@ impl Linker<'_> {
                 file
             }
         };
-        // The early entry ends a cycle of imports.
+        // Register the file before linking it, so that a cycle of imports terminates.
         self.files.insert(path.to_owned(), Vec::new());
         if file.name() != path {
-            // One built-in file has two paths.
+            // This path is an alias of a built-in file, so import the file under its own name.
             return self.import(file.name());
         }
         let exported = self.link_file(&mut file)?;

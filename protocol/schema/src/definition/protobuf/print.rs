@@ -302,7 +302,7 @@ fn pseudo_options(field: &FieldDescriptorProto) -> Vec<String> {
         if field.r#type() == Type::String {
             format!("default = {}", Quoted(value.as_bytes()))
         } else if field.r#type() == Type::Bytes {
-            // A descriptor holds these in escaped form.
+            // A descriptor stores a default of type `bytes` already escaped.
             format!("default = \"{value}\"")
         } else {
             format!("default = {value}")
