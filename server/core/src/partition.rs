@@ -304,7 +304,8 @@ impl Partition {
     /// Fails if this replica lacks any of the offsets that it would read from its log, or is known
     /// to have wrong records there.
     fn check_present(&self, offsets: &Range<u64>) -> Result<(), PartitionReadError> {
-        // Such a replica can win an election, and leads until it has handed over.
+        // A replica with wrong records can win an election, and leads until it has handed over, so
+        // it must refuse the read.
         if self.group.differences().forbids_read(self.group.member(), offsets) {
             return Err(PartitionReadError::NotLeader { leader: None });
         }
@@ -432,8 +433,8 @@ impl Partition {
                 return Ok(None);
             };
             if batch.is_transactional() && !view.is_raw {
-                // A marker has the time of its append, so all markers among older records can
-                // match. Reading a page passes many of them with one lookup.
+                // A marker's timestamp is its append time, so every marker among older records can
+                // match. Read a whole page, to skip many markers with one lookup.
                 let start = Offset::new(u64::try_from(batch.base_offset()).unwrap_or(0)).max(from);
                 drop(batch);
                 let page = Box::pin(self.batches_at(start, LOOKUP_PAGE_BYTES, view)).await?;

@@ -105,7 +105,7 @@ impl Retention {
                 Some((newest, limit)) => newest.saturating_add_unsigned(limit),
                 None => i64::MAX,
             };
-            // A segment without records holds no other back.
+            // Skip a segment without records, so that it does not delay the removal of later ones.
             if let Some(&(start, previous_ms)) = steps.last()
                 && end.marker.next_offset.get() > start
             {

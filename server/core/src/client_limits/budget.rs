@@ -237,7 +237,8 @@ impl MemoryReservation {
     pub fn can_complete(&self, total: usize) -> bool {
         let fits = |pool: &MemoryPool| {
             let needed = total.saturating_add(pool.limit() / HEADROOM_DIVISOR);
-            // A request that needs nearly all of a pool competes for it as it arrives.
+            // A request that needs nearly the whole pool could never pass this check, so it
+            // competes for memory as its bytes arrive.
             needed > pool.limit() || needed <= self.bytes + pool.free()
         };
         total <= SMALL_REQUEST_BYTES.max(self.bytes) || self.budget.pools.iter().all(fits)

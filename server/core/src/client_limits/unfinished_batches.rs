@@ -43,7 +43,8 @@ impl UnfinishedBatches {
         if size > self.bytes_max / 2 || self.get(batch).is_some() {
             return;
         }
-        // A slice would keep the whole buffer of its read, and that read's reservation.
+        // Copy the batch, because a slice would keep the whole read buffer and its memory
+        // reservation alive.
         let stored = Bytes::copy_from_slice(batch.bytes());
         let mut entries = self.entries.lock();
         while (entries.bytes + size > self.bytes_max || entries.batches.len() >= BATCHES_MAX)

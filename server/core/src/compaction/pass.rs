@@ -155,14 +155,14 @@ impl Pass {
                 let message = format!("no batch from offset {next} to {}", self.goal.upto);
                 return Err(io::Error::new(io::ErrorKind::InvalidData, message));
             }
-            // The leader has reached and packed a later goal. Packs omit emptied batches, so none
-            // needs to end at this one.
+            // The leader has already compacted and packed beyond this goal. Packs omit emptied
+            // batches, so the read can be empty although the goal is not reached.
             next = self.goal.upto;
         }
         for payload in payloads {
             bytes += u64::try_from(payload.len()).unwrap_or(u64::MAX);
             let batch = decode_batch(payload)?;
-            // One key too many would double the table.
+            // Sweep before the key table overflows, because one more key would double its size.
             if !keys.has_room(usize::try_from(batch.record_count()).unwrap_or(usize::MAX)) {
                 self.begin_sweep(next, keys)?;
                 return Ok(bytes);
@@ -189,7 +189,8 @@ impl Pass {
             end.marker.next_offset >= below && has_packs
         };
         if !self.log.sealed_ends().last().is_some_and(covers_all) {
-            // Segments of replicas may end at different entries.
+            // Seal the active segment, because replicas end their segments at different entries,
+            // and only sealed segments are swept.
             self.log.seal()?;
         }
         // A replica may have applied entries that it has not flushed yet, and unflushed segments

@@ -43,7 +43,8 @@ pub fn repack_range(
         sealed.iter().filter(|end| end.marker.next_offset <= compacted.end && !is_released(end));
     let end = freed.clone().next_back()?.marker.next_offset;
     let freed_bytes: u64 = freed.map(|end| end.bytes + SEGMENT_HEADER_BYTES).sum();
-    // A pack is at least half full on average, unless the age of its records ended it.
+    // Estimate the number of packs from half of `PACK_BYTES`. A pack is at least half full on
+    // average, unless a change of age class ends it.
     let fits =
         live_bytes / (u64::try_from(PACK_BYTES).ok()? / 2) < u64::try_from(PACKS_MAX).ok()?;
     let pays = freed_bytes >= live_bytes.saturating_mul(2);
@@ -90,7 +91,7 @@ impl Packer {
             let Some(source) = self.source() else { return Err(self.missing()) };
             let appended_ms =
                 source.appended_ms.or(Some(source.max_timestamp).filter(|it| *it >= 0));
-            // A pack without records so far has no age to keep.
+            // A pack holds records of one age class. An empty pack has no class yet.
             if bytes > 0 && self.age_class(appended_ms) != self.age_class(pack.appended_ms) {
                 break;
             }

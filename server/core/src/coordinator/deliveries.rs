@@ -355,7 +355,7 @@ impl Deliveries {
         }
         for advance in advances {
             if advance.before > Some(advance.from) {
-                // The position was beyond the end of the log.
+                // The read started before the position, which was beyond the end of the log.
                 self.received.insert(advance.at.clone(), advance.from);
                 self.rewound.insert(advance.at.clone());
             }

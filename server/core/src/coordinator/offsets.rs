@@ -260,7 +260,7 @@ impl Offsets {
     pub(super) fn check_invariants(&self) -> CheckResult {
         let mut bytes = 0;
         for (partition, stored) in &self.rows {
-            // A group expires by `newest_ms`, and must not take a more recent offset with it.
+            // A group expires by `newest_ms`, so a more recent offset would expire too early.
             ensure!(
                 Some(stored.committed_at_ms) <= self.newest_ms,
                 "the offset of {partition} is newer than the latest commit"

@@ -146,7 +146,8 @@ impl GroupSessions {
             if contact.attempt != attempt {
                 *contact = new_contact();
             }
-            // An acknowledgement that overtook the expulsion has made it stale.
+            // Drop a pending expulsion if the member's epoch has changed, which happens when an
+            // acknowledgement is applied first.
             contact.expulsion.take_if(
                 |expulsion| !matches!(expulsion, Command::Expire { epoch, .. } if *epoch == member.epoch()),
             );

@@ -158,7 +158,8 @@ impl<K: ArchivedKey> KeyArchive<K> {
         if let ArchiveCommand::Add { keys, .. } = command
             && let Some(index) = state.index.as_mut().filter(|index| index.next_run() == number)
         {
-            // Without memory, the index stays behind, and the next request reports that.
+            // If the index has no memory for the run, it stays behind, and the next request reports
+            // the error.
             index.add_run(keys.iter().map(K::id)).ok();
         }
         enforce(|| state.runs.check_invariants());
@@ -250,7 +251,8 @@ impl<K: ArchivedKey> KeyArchive<K> {
             self.writing.try_lock().ok()
         };
         let Some(_writing) = writing else { return };
-        // The table may have taken keys since `now_ms`, but not after the deadline.
+        // Extend the window by the time until the deadline, because the table may accept keys
+        // between `now_ms` and then.
         let kept = window + context.deadline.saturating_duration_since(Instant::now());
         let kept_ms = i64::try_from(kept.as_millis()).unwrap_or(i64::MAX);
         let expires_at_ms = context.now_ms.saturating_add(kept_ms);

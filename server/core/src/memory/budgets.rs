@@ -182,8 +182,8 @@ impl MemoryBudgets {
                 .max(two_requests / 2)
                 .min(DECOMPRESSED_BATCH_BYTES_MAX),
             decompression: share(4, 1024 * MIB),
-            // These hold the bytes of `incoming`. They exceed it, so that a producer is slowed down
-            // there instead of being rejected here.
+            // These two budgets count bytes that `incoming` also counts. They are larger, so that
+            // `incoming` slows a producer down before they reject it.
             produce: setting("produce-bytes-max", |it| it.produce_bytes_max, 8 * part),
             proposals,
             tail_cache: tail_cache.unwrap_or(share(4, config.tail_cache_bytes)),
@@ -226,7 +226,7 @@ impl MemoryBudgets {
     fn buffer_bytes(&self, has_tier: bool) -> usize {
         let peers = &self.transport.request_bytes_max;
         let clients = self.incoming + self.outgoing + self.decompression + self.fetch_sessions;
-        // The state has a database, and so do the logs of the `sled` engine.
+        // The database cache counts twice: for the state store, and for the `sled` log engine.
         let store = self.tail_cache + 2 * self.store.database_cache + self.store.sealed_indexes;
         let features = self.compaction + self.key_indexes + self.record_keys + self.queue_caches;
         let tier = if has_tier { self.tier_caches + self.tier_uploads } else { 0 };
@@ -266,7 +266,7 @@ fn shared_bytes(
 fn transport_limits(part: usize) -> Limits {
     let mut limits = Limits::default();
     for (bytes_max, parts) in [
-        // These two queues hold the bytes of proposals and of produce requests.
+        // The first two queues hold proposals and produce requests, which other budgets count.
         (&mut limits.queue_bytes_max.data, 8),
         (&mut limits.queue_bytes_max.call, 8),
         (&mut limits.queue_bytes_max.catch_up, 1),

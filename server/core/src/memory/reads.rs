@@ -195,7 +195,7 @@ impl Default for ReadMemory {
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        // Nothing waits for the end of the contention.
+        // Decrement without notifying, because no task waits for the number of waiters to fall.
         self.0.send_if_modified(|count| {
             *count -= 1;
             false

@@ -132,7 +132,8 @@ fn a_cluster_has_at_most_256_coordinators() {
 
 #[test]
 fn the_last_10_000_deleted_users_are_remembered() {
-    // Each new user measures the whole image, so most deletions come from a checkpoint.
+    // Load most deletions from a checkpoint, because creating a user measures the whole image,
+    // which is slow.
     let deleted: BTreeMap<_, i64> =
         (1..10_000).map(|at_ms| (user(&format!("u{at_ms}")), at_ms)).collect();
     let checkpoint = storage::codec::encode_versioned(8, &(Image::default(), deleted));

@@ -98,7 +98,7 @@ pub enum Lineage {
 pub fn lineage(local: &[Fork], last: Option<Position>, peer: &[Fork]) -> Lineage {
     let has_abandoned_entries = match peer.strip_prefix(local) {
         Some([]) => false,
-        // A log beyond the first index is being replaced by the peer's already.
+        // A log that has reached the fork's first index is already being replaced by the peer's.
         Some([next, ..]) => {
             last > next.last && last.is_some_and(|it| it.index < next.first_index())
         }

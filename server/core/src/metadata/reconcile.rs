@@ -74,7 +74,7 @@ impl Plan {
         command_tuning: Tuning,
     ) -> Self {
         let partitions = changed_topics(previous, image).into_iter().flat_map(|it| &it.partitions);
-        // A coordinator that was recreated has another group.
+        // Include the previous coordinators, because a recreated coordinator has a new group id.
         let placements = partitions.chain(&previous.coordinators);
         let not_open =
             local.held.iter().filter(|(_, it)| !matches!(it, LocalReplicaState::Open(_)));

@@ -349,7 +349,7 @@ struct ClaimObserver {
     connection: Arc<dyn ProposalObserver>,
 }
 
-// The claim comes first, because notifying the connection starts the next batch.
+// Each method updates the claim first, because notifying the connection starts the next batch.
 impl ProposalObserver for ClaimObserver {
     fn queued(&self) {
         self.claim.queued();

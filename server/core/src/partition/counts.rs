@@ -133,7 +133,8 @@ impl Partition {
     ) -> Result<u64, PartitionReadError> {
         let from = from.min(bounds.end).max(bounds.start);
         let wanted = records.unsigned_abs();
-        // A trim may delete everything before the result, so it is never an estimate.
+        // Count exactly, without a limit on scans, because a trim may delete everything before the
+        // result.
         let count = |distance: u64| async move {
             let range = if records < 0 { from - distance..from } else { from..from + distance };
             Ok(self.count_ranges(vec![range], isolation, usize::MAX).await?.into_iter().sum())
@@ -160,7 +161,7 @@ impl Partition {
                 local.iter().map(|range| counter.count(range.clone())).collect()
             });
             let mut counts: Vec<u64> = match counted.await {
-                // An eviction has overtaken the count.
+                // Records were evicted during the count, so retry from the new local start.
                 Err(_) if self.local_start() > local_start => continue,
                 counted => counted?,
             };
@@ -244,8 +245,8 @@ async fn shortest_distance<F: Future<Output = Result<u64, PartitionReadError>>>(
     limit: u64,
     count: impl Fn(u64) -> F,
 ) -> Result<u64, PartitionReadError> {
-    // A record takes an offset, so the distance is at least `wanted`. In a log without gaps, that
-    // is the answer.
+    // Each record has its own offset, so the distance is at least `wanted`, and exactly that in a
+    // log without gaps.
     let mut low = wanted.min(limit);
     let mut high = low;
     while count(high).await? < wanted {
@@ -316,7 +317,7 @@ impl Counter<'_> {
                 records += self.total(&stretch)?;
             } else if !part.is_empty() {
                 let before = self.rank(&stretch, part.start)?;
-                // A pass that is running can lower one rank and not the other.
+                // Saturate, because a running compaction pass can lower one rank and not the other.
                 records += self.rank(&stretch, part.end)?.saturating_sub(before);
             }
         }
@@ -339,7 +340,7 @@ impl Counter<'_> {
         } else if let Some(goal) = settled_goal
             && self.counts.0.lock().settled_goal() == settled_goal
         {
-            // No pass has run during the scan.
+            // The total is valid for `goal`, because no compaction pass ran during the scan.
             self.log.put_compacted_count(offsets(stretch), goal, total)?;
         }
         Ok(total)

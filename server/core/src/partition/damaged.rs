@@ -42,7 +42,7 @@ impl Partition {
     /// Records discarded offsets, and has all replicas adopt this leader's state (see `losses`).
     #[boxed]
     pub async fn settle_loss(&self, discarded: &[Range<u64>], deadline: Instant) -> Outcome {
-        // The lost entries may have included the last trim.
+        // Repeat the last trim, because its entry may be among the lost ones.
         let log_start = self.group.watermark().log_start;
         if log_start > Offset::ZERO {
             let trimmed = self.group.trim(log_start, deadline).await;

@@ -168,7 +168,7 @@ pub(super) fn list_aborts(
             || skips_marker(batches, transaction)
     };
     let unlisted = AbortedSet::new(&aborted.extract_if(.., misleads).collect::<Vec<_>>());
-    // The last batch tells the client where the read ended.
+    // Keep the last batch as a hole, because the client learns from it where the read ended.
     if let Some(last) =
         batches.last_mut().filter(|last| !last.is_control() && unlisted.has_batch(last))
     {

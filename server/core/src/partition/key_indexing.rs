@@ -83,7 +83,7 @@ impl PartitionKeys {
             return Ok(true);
         }
         let _opening = keys.opening.lock().await;
-        // A discard has taken it otherwise.
+        // The replacement is absent if a discard has removed it in the meantime.
         let finished = keys.replacement.lock().take();
         if let Some(finished) = finished {
             *keys.index.lock() = Some(finished);
@@ -192,7 +192,8 @@ impl PartitionKeys {
         let (batches, memory) = self.read((from, STEP_BYTES), Isolation::Uncommitted, true).await?;
         let may_block = index.may_block(&batches);
         let (index, may_write) = (Arc::clone(index), self.disk_state() != DiskState::Full);
-        // The thread owns the turn, because it continues if the request is cancelled.
+        // The closure owns the lock and the memory reservation, because its thread continues if the
+        // request is cancelled.
         let add = move || {
             let _held = (turn, memory);
             index.add(&batches, may_write)

@@ -137,7 +137,8 @@ impl PartitionKeys {
     pub async fn locate(&self, query: &KeyQuery, deadline: Instant) -> Result<KeyPage, KeyError> {
         let locks = &self.partition.state.keys.locks;
         loop {
-            // This precedes the read, so a write that finishes in between is in the page.
+            // Check the lock before the read, so that a write that finishes in between is in the
+            // page.
             let is_locked = locks.is_locked(&query.key);
             let page = self.query(query, |_| false, deadline).await?;
             if page.has_key() || !is_locked {
@@ -173,7 +174,8 @@ impl PartitionKeys {
     }
 
     async fn read_below(&self, query: &KeyQuery, ends: LogEnds) -> Result<KeyPage, KeyError> {
-        // An unlisted transaction has ended, so the reads below can filter it if it aborted.
+        // List the open transactions first. Any other has ended, so the reads below can filter it
+        // if it aborted.
         let open = self.partition.state.transactions.undecided();
         let end = query.offsets.end.min(ends.high_watermark);
         let offsets = query.offsets.start.max(ends.log_start).min(end)..end;

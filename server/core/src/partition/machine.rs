@@ -160,7 +160,8 @@ impl PartitionMachine {
         let mut leader = Checkpoint::decode(&adoption.state)?;
         let is_current = self.checkpoint() == adoption.state;
         self.state.transactions.align_aborts(&mut leader.transactions, adoption.next_offset)?;
-        // A restore would make the leader forget the appends that it has in flight.
+        // Skip the restore if the state is already equal, because it would make the leader forget
+        // its appends in flight.
         if !is_current {
             self.restore(&leader.encode())?;
         }

@@ -134,7 +134,7 @@ impl PlannedRead {
             {
                 read.cached = read.read_cached(bytes_max).await;
                 if read.cached.is_none() {
-                    // The thread that this read needs also takes the remaining ones.
+                    // This read needs a blocking thread, so run the remaining reads there too.
                     on_disk = Some(read.partition.clone());
                     break;
                 }
@@ -153,7 +153,8 @@ impl PlannedRead {
 
     /// Reads the batches on this thread, if they are few enough and in the page cache.
     async fn read_cached(&self, bytes_max: usize) -> Option<StoredBatches> {
-        // Unlike the size, the memory also reflects the cost of many small batches.
+        // Compare the memory instead of the size, because it also reflects the cost of many small
+        // batches.
         if self.size.memory() > CACHED_READ_BYTES_MAX {
             return None;
         }

@@ -140,8 +140,8 @@ impl Partition {
         let has_skipped =
             matches!(params.from, FetchFrom::Offset(asked) if asked < read.next.get());
         if view.is_raw && has_skipped && read.batches.is_empty() {
-            // Only a batch moves a Kafka consumer, which would otherwise never reach the end of a
-            // log that compaction has emptied.
+            // Return an empty batch, because a Kafka consumer advances only on batches. It would
+            // otherwise never reach the end of a log that compaction has emptied.
             read.batches.push(RecordBatch::hole(read.next.get().cast_signed() - 1, 1));
         }
         let mut result = PartitionRead::empty(from.get(), ends);
@@ -188,7 +188,8 @@ impl Partition {
         read.add(stored, view).await;
         if read.bytes > bytes_before {
             read.reservations.push(reservation);
-            // Further passes would take the shares of other readers.
+            // End the read if it got less memory than it requested, because further passes would
+            // use the shares of other readers.
             read.is_cut_short |= is_shortened;
         }
         Ok(())

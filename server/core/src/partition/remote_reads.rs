@@ -83,7 +83,7 @@ impl Partition {
         for batch in block.batches_from(offset) {
             plan.add_block(end_offset(batch), batch.bytes().len(), 1);
         }
-        // The later blocks may fill any limit.
+        // The later blocks are not loaded, so plan as if they were large enough to fill any limit.
         plan.add_block(Offset::new(u64::MAX), usize::MAX / 2, block.batches.len() + 1);
         if let Some((path, block)) = block.source {
             self.remote()?.pin_block(path, &block);

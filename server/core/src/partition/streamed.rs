@@ -42,7 +42,8 @@ impl PlannedRead {
     pub(super) fn to_streamed(&self, bytes_max: usize) -> Option<StreamedRead> {
         let Self { partition, offsets, isolation, size, .. } = self;
         let rest = size.exact().filter(|exact| exact.from == offsets.start)?;
-        // Only a response that is full anyway may end before its plan does.
+        // Stream only if the exact part of the plan is the whole read, or the response is full
+        // anyway.
         let is_complete = size.is_full() || rest.bytes == size.bytes();
         let is_streamed = is_complete
             && rest.bytes >= STREAMED_BYTES_MIN
@@ -87,7 +88,8 @@ impl StreamedRead {
         {
             cached
         } else {
-            // The memory is reserved for the whole read, so a cold one takes a single hand-off.
+            // Read all the rest at once, because its memory is already reserved and an uncached
+            // read then needs only one blocking call.
             let group = partition.group.clone();
             let read = move || group.read_blocking(from, end, bytes);
             partition.state.read_memory.on_thread(read).await??

@@ -52,8 +52,8 @@ impl Partition {
         let append = BatchAppend { check, ..append };
         let is_own = |open: &Admitted| open.id == *id && open.epoch == batch.epoch;
         let admitted = || self.state.transactions.admitted(ticket, batch.producer_id);
-        // The turn is not held here: the coordinator may be waiting for the previous marker, which
-        // needs it.
+        // Wait for the coordinator before taking the producer's turn. The coordinator may be
+        // waiting for the previous marker, whose append needs that turn.
         let granted =
             if admitted().as_ref().is_some_and(is_own) { None } else { Some(serial.await?) };
         let Some(turn) = ticket.turn(append.deadline).await else {

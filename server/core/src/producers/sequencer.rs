@@ -156,7 +156,8 @@ impl ProducerStateManager {
             inner.begin_term(term);
         }
         let in_flight = inner.pending.get(&id).map(|pending| &pending.in_flight);
-        // Whatever is in flight with a stamped key decides which request the key belongs to.
+        // With a stamped key, wait for any batch in flight, even a different one, because its
+        // outcome decides which request the key belongs to.
         let is_stamped = Stamp::of(batch).is_some();
         if in_flight
             .is_some_and(|batches| batches.iter().any(|entry| is_stamped || entry.batch == *batch))
@@ -234,7 +235,7 @@ impl ProducerStateManager {
     ) -> Option<ArchiveWork> {
         let id = ProducerId::new(batch.producer_id)?;
         let mut inner = self.lock();
-        // The oldest key is evicted by the next one, so a known key is looked up too.
+        // Look up a one-shot key even if the table has it, because the next key may evict it.
         if !id.is_one_shot() && inner.table.contains(id) {
             return None;
         }
@@ -432,7 +433,8 @@ impl Inner {
     /// Starts a new term. Proposals from earlier terms are either in the log by now or never will
     /// be.
     fn begin_term(&mut self, term: Term) {
-        // A replica that starts from a snapshot knows of earlier writes only by its table.
+        // Check the table too, because a replica that starts from a snapshot has no other evidence
+        // of earlier writes.
         self.has_leader_changed =
             self.term != Term::default() || !self.table.summaries().is_empty();
         self.term = term;

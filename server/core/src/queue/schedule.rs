@@ -215,7 +215,8 @@ impl Schedule {
 
     /// Returns the next record to release, unless its span has to be read first.
     pub(super) fn head(&self) -> Option<Slot> {
-        // No other span may go first: `released` would pass the unread slots of this one.
+        // Do not fall back to another span, because `released` would then pass the unread slots of
+        // the first one.
         let (_, start) = self.order.first()?;
         self.caches.get(start)?.front().copied()
     }
@@ -229,7 +230,7 @@ impl Schedule {
     pub(super) fn release_head(&mut self) {
         let (_, start) = *self.order.first().expect("the schedule has a head");
         let (mut span, mut cache) = self.take(start);
-        // Moving `released` is all that tells the replicas that this record is no longer pending.
+        // The replicas learn only from `released` that this record is no longer pending.
         self.stored.released = cache.pop_front().expect("the head is cached");
         span.count -= 1;
         self.put(span, cache);
@@ -249,7 +250,8 @@ impl Schedule {
         }
         span.count -= 1;
         if cache.is_empty() && span.first == slot {
-            // Otherwise the queue would show this record's time as its next one.
+            // Request a recount, because the queue would otherwise report the removed record's time
+            // as its next delivery time.
             span.recount = span.recount.max(Some(Recount::Absent));
         }
         self.put(span, cache);
@@ -360,7 +362,7 @@ impl Schedule {
     /// Returns the lowest offset that may be pending.
     pub(super) fn first_offset(&self) -> Option<u64> {
         let start = *self.stored.spans.keys().next()?;
-        // A cache is ordered by time, so only a whole one is sure to have the lowest offset.
+        // A cache is ordered by time, so a partial cache may lack the span's lowest offset.
         let span = self.stored.spans.get(&start).filter(|span| self.is_cached_whole(span));
         let cached = span.and(self.caches.get(&start)).into_iter().flatten();
         Some(cached.map(|slot| slot.offset).min().unwrap_or(start))

@@ -76,8 +76,8 @@ impl Progress {
             match record.status {
                 Status::Waiting | Status::Delayed { .. } => continue,
                 Status::Locked { .. } => record.interrupt(settings),
-                // The copy of the dead-letter topic takes no other writes, so the record gets its
-                // letter when it dies again.
+                // Revive the record, because the copy of the dead-letter topic accepts no other
+                // writes. The record gets its dead letter when it dies again.
                 Status::Dying { .. } => {
                     self.totals.dead = self.totals.dead.saturating_sub(1);
                     record.interrupt(settings);

@@ -90,7 +90,8 @@ impl<'a> Candidate<'a> {
         subject: &str,
         selector: VersionSelector,
     ) -> Result<Vec<String>, RegistryError> {
-        // Build tools check against `latest` before the first registration.
+        // Accept any schema for an empty subject, because build tools check against `latest` before
+        // the first registration.
         if selector == VersionSelector::Latest
             && !self.catalog.has_subject(subject, Deleted::Exclude)
         {

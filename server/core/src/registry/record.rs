@@ -208,7 +208,7 @@ impl SchemaValue {
             self.md5.and_then(|md5| Uuid::from_slice(&BASE64_STANDARD.decode(md5).ok()?).ok());
         let computed_guid = md5.unwrap_or_else(|| guid::compute(&content));
         for SchemaReference { subject, .. } in &mut content.references {
-            // A reference into a context fails when it is followed.
+            // Keep a reference into a context unchanged. It fails later, when it is followed.
             *subject = plain_subject(subject).unwrap_or_else(|_context| subject.clone());
         }
         let mut schema = StoredSchema::new(self.id, self.guid, computed_guid, content);

@@ -147,7 +147,8 @@ impl Registration {
         if self.guid.is_some_and(is_taken) {
             return Err(Code::NotPermitted.with("The GUID belongs to another schema"));
         }
-        // The exporting registry has hashed its own text, which is printed anew here.
+        // Hash the submitted text instead of the reprinted one, because the exporting registry
+        // computed the GUID from its own text.
         let computed =
             guid::compute(&Content { text: self.content.text.clone(), ..content.clone() });
         let own = if is_taken(computed) { derived_guid(id, &content) } else { computed };

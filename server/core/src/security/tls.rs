@@ -295,7 +295,7 @@ impl CurrentTlsConfig {
             }
             Holder::Other(_) => return Err(IdentityError::NoNodeName { node }),
         };
-        // A cluster of one node works without this name.
+        // Only warn, because a cluster of one node works without this name.
         if !has_name(&node_key, NODE_NAME) {
             tracing::warn!(
                 "{CERTIFICATE} lacks the subject alternative name DNS:{NODE_NAME}, so other nodes cannot connect"
@@ -419,7 +419,8 @@ pub fn client_for(url: &str, timeout: Duration) -> Result<reqwest::Client, NoRoo
 fn client_builder(timeout: Duration) -> reqwest::ClientBuilder {
     // Another part of the program may have installed a provider already, which works equally well.
     drop(Arc::unwrap_or_clone(provider()).install_default());
-    // The connect timeout is divided among the addresses of a name, so a silent one hides no other.
+    // Set a connect timeout, because it is divided among the addresses of a name, so that an
+    // unresponsive address leaves time for the others.
     reqwest::Client::builder().timeout(timeout).connect_timeout(timeout).redirect(Policy::none())
 }
 

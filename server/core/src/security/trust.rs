@@ -33,7 +33,8 @@ impl TrustStore {
         lists: Vec<RevocationList>,
         provider: Arc<CryptoProvider>,
     ) -> Result<Self, PkiError> {
-        // A client need not present an intermediate CA that is trusted directly.
+        // Drop revoked CAs from the trust anchors. A client need not present an intermediate CA
+        // that is trusted directly, so its revocation would otherwise go unchecked.
         authorities.retain(|ca| !lists.iter().any(|list| list.revokes(ca)));
         let mut roots = RootCertStore::empty();
         for authority in &authorities {
@@ -97,7 +98,8 @@ pub(super) fn explain(error: &Error) -> String {
     } else if matches!(error, CertificateError::Revoked) {
         "it is revoked".to_owned()
     } else if matches!(error, CertificateError::ExpiredContext { .. }) {
-        // The text of rustls has the current time, so it would be logged anew at every check.
+        // Use a fixed text, because the message of rustls includes the current time and would be
+        // logged again at every check.
         "it or its intermediate CA has expired".to_owned()
     } else if matches!(error, CertificateError::NotValidYetContext { .. }) {
         "it or its intermediate CA is not valid yet".to_owned()

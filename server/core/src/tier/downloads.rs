@@ -166,7 +166,8 @@ impl<T: Send + Sync + 'static> Downloads<T> {
         download: impl FnOnce() -> Download<T>,
     ) {
         let now = Instant::now();
-        // An old failure says nothing about the next attempt, so its readers wait for that.
+        // Forget an old failure, so that readers wait for the next attempt instead of getting its
+        // error.
         let is_stale = |it: &Attempt<T>| it.failed_at.is_some_and(|at| at + PIN_TIME < now);
         if state.unfinished.len() >= UNFINISHED_MAX
             || state.unfinished.get(key).is_some_and(is_stale)

@@ -32,7 +32,8 @@ impl Tier {
         }
         let pages = self.objects.iter().filter(|it| it.page.is_some()).count();
         let size = (PAGE_OBJECTS_MIN + pages).min(PAGE_OBJECTS_MAX);
-        // The objects that retention and eviction reach next stay, or they would return at once.
+        // Do not page out the objects that retention and eviction reach next, because they would be
+        // paged in again at once.
         let parts = [self.objects.get(size..evicted_at), self.objects.get(evicted_at + size..)];
         let mut runs = parts.into_iter().flatten().flat_map(|it| it.split(|it| it.page.is_some()));
         runs.find_map(|run| run.get(..size)).map(Paging::Out)

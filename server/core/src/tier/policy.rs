@@ -40,7 +40,8 @@ impl TierPolicy {
     /// Returns whether the active segment must be sealed although no append is waiting, given the
     /// ages of its first and its last record.
     pub fn is_due_for_sealing(&self, first_age_ms: u64, last_age_ms: u64) -> bool {
-        // With equal limits, retention deletes the segment instead.
+        // Ignore a local limit that equals the overall one, because retention then deletes the
+        // segment anyway.
         let local_ms =
             self.local_retention.ms.filter(|_| self.local_retention.ms != self.retention.ms);
         self.uploads

@@ -188,7 +188,7 @@ impl RemoteTier {
             decoded.map_err(|error| ObjectError::Damaged(error.to_string()))
         };
         match read().await {
-            // A transfer can fail too.
+            // Read once more, because the damage may have happened in transit.
             Err(ObjectError::Damaged(_)) => read().await,
             result => result,
         }

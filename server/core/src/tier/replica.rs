@@ -80,7 +80,8 @@ impl ReplicaTier {
         let failure = Failure { end: offsets.end, reason: reason.to_owned(), checks };
         failures.insert(offsets.start, failure);
         if failures.len() > UNREADABLE_MAX {
-            // An outage must not displace the objects that are known to be at fault.
+            // Drop the failure with the fewest checks, so that an outage does not displace the
+            // objects that are known to be at fault.
             let weakest = failures.iter().rev().min_by_key(|(_, it)| it.checks).map(|it| *it.0);
             failures.retain(|first, _| Some(*first) != weakest);
             return false;

@@ -331,7 +331,7 @@ impl Tier {
     pub(crate) fn check_invariants(&self) -> CheckResult {
         let Self { start, evicted, end, .. } = *self;
         if planted!(EvictWithoutAdd) {
-            // The checks of readers must find this bug by themselves.
+            // Skip the invariants, because the fault tests must find this bug through readers.
             return Ok(());
         }
         ensure!(

@@ -193,8 +193,8 @@ impl Turn {
     /// a change is submitted.
     pub fn reserve(&self, room: impl FnOnce() -> usize) -> bool {
         self.ticket.update(|slot| slot.has_reservation = true);
-        // The lock keeps a change from leaving the count after `room` has missed it in the applied
-        // state.
+        // Hold the lock while calling `room`. Otherwise a change could be applied after `room` has
+        // run and leave `pending` before it is read, so that neither counts it.
         let slots = self.ticket.gate.0.lock();
         slots.pending <= room()
     }
@@ -225,7 +225,8 @@ struct TurnObserver {
 
 impl ProposalObserver for TurnObserver {
     fn queued(&self) {
-        // The next holder of the turn must see a change, which takes effect only with its entry.
+        // An entry with a change keeps the turn, because the next holder must see the change, which
+        // is recorded only when the entry is submitted.
         if !self.has_change {
             self.turn.lock().take();
             self.next.iter().for_each(|next| next.queued());

@@ -155,8 +155,8 @@ impl Producer {
     /// Begins a transaction. There must be no active one.
     pub(super) fn begin(&mut self, serial: u64, at_ms: i64) -> &mut Transaction {
         debug_assert!(self.active.is_none(), "transaction {serial} replaces an active one");
-        // With one epoch for many transactions, the next end must not be taken for a repetition of
-        // the last.
+        // If the epoch has not changed, forget the last end, so that the end of this transaction is
+        // not mistaken for a retry of it.
         self.last_end.take_if(|end| end.producer == self.current);
         self.active.insert(Box::new(Transaction {
             key: TransactionKey { producer_id: self.current.id, serial },
@@ -182,8 +182,8 @@ impl Producer {
                 format!("transactional id {id}: {reason}"),
             )
         };
-        // A repetition is matched in any version, because a producer may be restored with another
-        // one.
+        // Recognize a retry under either transaction protocol, because a producer may be restored
+        // with a different one.
         if let Some(end) = self.last_end.filter(|end| end.producer == producer) {
             return match (end.ending, decision) {
                 (Ending::Committed, Decision::Commit) | (Ending::Aborted(_), Decision::Abort) => {
@@ -199,7 +199,8 @@ impl Producer {
             };
         }
         self.check_epoch(id, producer)?;
-        // A producer that adds implicitly cannot know whether its failed write began a transaction.
+        // Protocol V2 allows an abort without an open transaction, because it adds partitions
+        // implicitly, so the producer cannot know whether its failed write began one.
         if self.open().is_none() && (decision, protocol) != (Decision::Abort, Protocol::V2) {
             return Err(invalid("no transaction is open"));
         }

@@ -147,7 +147,7 @@ impl Transactions {
                 "the transaction was aborted by its timeout, an operator or a retry of the request";
             return Err(Error::new(ErrorKind::TransactionAborted, message));
         }
-        // An id remembers only its last decision, which now belongs to a later lease.
+        // A transactional id remembers only its last decision, which now belongs to a later lease.
         let message = "the outcome of the transaction is no longer known";
         Err(Error::new(ErrorKind::OutcomeUnknown, message))
     }

@@ -177,7 +177,8 @@ pub(super) fn decode_image(bytes: &[u8]) -> io::Result<Image> {
 /// The decoder allocates a declared length before it reads the bytes, up to its limit. Only an
 /// input that can reach the default limit therefore gets the higher one.
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
-    // The limit counts an integer at its full width, however short its encoding is.
+    // Divide by the widest integer, because the limit counts an integer at its full width, however
+    // short its encoding is.
     if bytes.len() <= VALUE_BYTES_MAX / size_of::<u128>() {
         decode_within::<T, VALUE_BYTES_MAX>(bytes)
     } else {

@@ -53,7 +53,7 @@ impl Filling {
     /// Returns whether the hole may have had a further marker, and `commands` more entries.
     pub(super) fn may_have_marker(&self, commands: usize) -> bool {
         let marker_bytes = RecordBatch::marker(0, 0, Decision::Abort, 0).bytes().len();
-        // Compaction leaves only the header of a commit marker.
+        // Accept the size of a bare header too, because compaction empties commit markers.
         let has_size = |header: Header| {
             let bytes = usize::try_from(header.payload_len).unwrap_or(usize::MAX);
             [marker_bytes, batch::HEADER_BYTES].contains(&bytes)
@@ -109,8 +109,8 @@ impl Filling {
         let empty = self.offsets.end - self.offsets.start - count(self.markers.len());
         let spans = (0..empty.div_ceil(SPAN_MAX.into())).map(|it| empty - it * u64::from(SPAN_MAX));
         let empty = spans.map(|span| RecordBatch::hole(0, capped_span(span)));
-        // The last abort takes the last offset. A replay then removes the rows that the original
-        // markers have left in the index of aborts.
+        // Sort the aborts last, so that one of them gets the hole's last offset. A replay then
+        // removes the rows that the original markers have left in the index of aborts.
         let mut markers = self.markers.clone();
         markers.sort_by_key(|(_, decision)| *decision == Decision::Abort);
         let markers = markers

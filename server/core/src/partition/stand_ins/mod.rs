@@ -74,7 +74,8 @@ impl DamagedReplica {
             let earlier = run.parts.drain(..).map(|part| part.offsets);
             let mut offsets = merged(earlier.chain(hole.packed).chain([own]));
             if offsets.is_empty() {
-                // Entries without offsets still need a part, by which the loss is named.
+                // Add an empty part for entries without offsets, because a loss is identified by
+                // its parts.
                 offsets.push(offset..offset);
             }
             run.parts = offsets.into_iter().map(|offsets| LostPart { offsets }).collect();
@@ -122,7 +123,8 @@ impl DamagedReplica {
             let hole = holes.iter_mut().find(|hole| hole.entries.contains(&at));
             hole.map(|hole| hole.fixed.insert(at, entry)).is_some()
         };
-        // The blank entry reserves the place of the index, and stays if none can be rebuilt.
+        // Reserve the entry of the pack index with a blank one, which stays if the index cannot be
+        // rebuilt.
         let is_lost = set_entry(&mut holes, (EntryKind::Blank, Bytes::new()));
         let mut index = self.packs.as_deref().cloned();
         if index.is_none() && is_lost {

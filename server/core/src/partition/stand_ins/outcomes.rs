@@ -47,7 +47,8 @@ fn fate(crossing: &Crossing, holes_end: u64, evidence: &Evidence) -> Fate {
     let has_ended =
         crossing.has_ended || (is_open == Some(false) && matches!(end, None | Some(End::Open)));
     let Some((_, last_batch)) = before.batches else {
-        // Without records, only its admission matters, which must not stand for a later one.
+        // The transaction has no records yet, so abort it if it may have ended. Its admission must
+        // not be mistaken for that of a later transaction.
         return match end {
             _ if has_ended => Fate::Ended(Some(Abort)),
             Some(End::Open | End::Hidden) if is_open.is_none() => Fate::MayHaveEnded(Some(Abort)),
@@ -92,14 +93,16 @@ pub(super) fn decide(crossings: &[Crossing], evidence: &Evidence, holes: &mut [F
     for (crossing, fate) in located {
         fill(crossing, fate, evidence, holes);
     }
-    // The room that these markers leave shows whether other transactions can have ended.
+    // The space that the markers above leave in the holes shows whether the other transactions can
+    // have ended there.
     for (crossing, fate) in &mut others {
         let between = holes.get(crossing.holes.clone()).unwrap_or_default();
         if !matches!(fate, Fate::Ended(_)) && !may_have_ended(crossing, between) {
             *fate = Fate::Continues;
         }
     }
-    // Room is limited, so proven ends go first, and ties go to the holes that end earliest.
+    // The holes have limited space, so place proven ends first, and among equals those whose holes
+    // end earliest.
     others.sort_by_key(|(it, fate)| (!matches!(fate, Fate::Ended(_)), it.holes.end));
     for (crossing, fate) in others {
         fill(crossing, fate, evidence, holes);
@@ -135,7 +138,8 @@ fn fill(crossing: &Crossing, fate: Fate, evidence: &Evidence, holes: &mut [Filli
         }
     }
     let (Fate::Ended(decision) | Fate::MayHaveEnded(decision)) = fate else { return };
-    // A marker takes the room of a bridge only if it proves that the hole had no command.
+    // Prefer a hole that fits both the marker and the bridge command. A marker displaces the bridge
+    // only if a proven end shows that the hole had no command.
     let keeps_bridge = |it: &Filling| it.may_have_marker(it.may_have(EntryKind::Command).into());
     let replaces_bridge = |it: &Filling| {
         matches!(fate, Fate::Ended(_)) && it.opened.is_empty() && it.may_have_marker(0)

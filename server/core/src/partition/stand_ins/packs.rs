@@ -19,7 +19,8 @@ pub(super) fn within(index: &PackIndex, entries: &Range<u64>) -> Vec<(u64, Range
 pub(super) fn replace(index: &PackIndex, hole: &mut Filling) -> io::Result<()> {
     for (at, offsets) in within(index, &hole.entries) {
         let epoch = index.epochs().iter().rfind(|(_, start)| start.get() < offsets.end);
-        // A copy checks the epoch of a batch against that of its first offset.
+        // Keep the empty batch within one epoch, because a copy checks a batch's epoch against that
+        // of its first offset.
         let first = epoch.map_or(0, |(_, start)| start.get()).max(offsets.start);
         let epoch = epoch.map_or(-1, |(term, _)| i32::try_from(term.get()).unwrap_or(i32::MAX));
         let span = capped_span(offsets.end - first);
@@ -54,7 +55,8 @@ impl LastRepack {
         }
         let batches = pack::decode(payload)?;
         let first = batches.first().map_or(0, |batch| batch.base_offset().cast_unsigned());
-        // Every attempt begins at the start of the log.
+        // A pack that overlaps the previous one begins a new attempt to repack, because every
+        // attempt starts at the start of the log.
         if let Some((last, _)) = self.packs.last().filter(|(last, _)| first < last.end.get()) {
             *self = Self { from: last.index.next().get(), ..Self::default() };
         }

@@ -73,7 +73,7 @@ impl Survey {
                 | Entry::Adopt(_) => {}
             },
             EntryKind::Membership => self.membership = (payload.clone(), tracker.holes),
-            // A replay activates every index, not only the one that is active now.
+            // Replace the lost packs of every index, because a replay activates each index in turn.
             EntryKind::Trim if pack::is_index(header.kind, payload) => {
                 let index = PackIndex::decode(payload)?;
                 self.holes.iter_mut().try_for_each(|hole| packs::replace(&index, hole))?;
@@ -108,7 +108,8 @@ impl Survey {
     /// Puts the membership that must hold after these entries into a hole, unless it is intact.
     pub(super) fn restore_membership(&mut self, expected: &Bytes) {
         let (last, holes_before) = &self.membership;
-        // The last intact membership would override a stand-in in an earlier hole.
+        // Use a hole after the last intact membership entry, which would override a stand-in in an
+        // earlier hole.
         let mut later = self.holes.iter_mut().skip(*holes_before);
         let hole = later.find(|hole| last != expected && hole.may_have(EntryKind::Membership));
         if let Some(hole) = hole {
@@ -131,7 +132,8 @@ impl Survey {
         // Open transactions also cross the holes that no intact entry follows.
         self.tracker.holes = self.holes.len();
         let crossings = self.tracker.finish(still_open.as_deref().unwrap_or_default());
-        // The state store keeps the order of writes, so a row implies all earlier ones.
+        // The state store keeps the order of writes, so the index of aborts is complete up to its
+        // last stored row.
         let indexed_below = match after {
             Some(after) => after.next_offset.get(),
             None => aborts.stored_end(self.holes.first().map_or(0, |hole| hole.offsets.start))?,

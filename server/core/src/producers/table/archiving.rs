@@ -130,7 +130,8 @@ impl Table {
 
     /// Records that a result of [`Self::next_run`] is in the archive.
     pub(in crate::producers) fn mark_archived(&mut self, run: &[ArchivedBatch]) {
-        // Entries that were written since have moved, so the last unchanged one ends the prefix.
+        // An entry that was written since the run was built has moved to the newest end, so the
+        // archived prefix ends at the last unchanged entry.
         for batch in run.iter().rev() {
             let Some(id) = ProducerId::new(batch.producer_id) else { continue };
             if let Some(key) = self.one_shots.get(&id).filter(|it| it.archived(id) == *batch) {

@@ -21,7 +21,8 @@ impl Table {
             self.check_one_shot(touched)?;
         } else {
             self.check_producer(touched)?;
-            // Only such a batch evicts producers, and it cannot evict pinned ones.
+            // Check the limit only here, because a batch with a one-shot key evicts no producer.
+            // Pinned producers are never evicted, so they may exceed the limit.
             let count = self.producers.len();
             let limit = self.limits.producers_max.max(self.pinned.len());
             ensure!(count <= limit, "the table has {count} producers; the limit is {limit}");

@@ -89,7 +89,7 @@ impl Dispatcher {
         let due = self.due_offset().filter(|_| self.room() > 0);
         let unread = self.next_unread(end);
         let candidates = if is_ordered {
-            // `next_unread` has none if a due record has to go first.
+            // `next_unread` returns `None` if a due record must be delivered first.
             [unread.or(due), None]
         } else if (self.taken / RUN_RECORDS).is_multiple_of(2) {
             [due, unread]

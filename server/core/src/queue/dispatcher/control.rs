@@ -105,7 +105,8 @@ impl Dispatcher {
         if words.len() < if self.is_crowded() { WORDS_MIN } else { WORDS_MAX } {
             return true;
         }
-        // A gap between two spans does not count, because a merge can cover it again.
+        // Keep a word in a gap between two spans, because merging the spans can cover the gap
+        // again.
         let next = self.progress.next;
         let first_pending = self.schedule.spans().next().map_or(next, |(span, _)| span.start);
         let unneeded = words.iter().find(|(start, word)| {

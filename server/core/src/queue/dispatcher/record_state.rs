@@ -52,7 +52,7 @@ impl Dispatcher {
                 Status::Waiting => (RecordState::Waiting, None),
                 Status::Delayed { until_ms } => (RecordState::Delayed, Some(until_ms)),
             };
-            // Locks and delays have a clock of their own.
+            // Convert to wall-clock time, because locks and delays use the queue's own clock.
             let until_ms = until_ms.map(|at| at.saturating_add(self.wall_ms - self.now_ms));
             return RecordProgress { state, deliveries: Some(unfinished.deliveries), until_ms };
         }

@@ -155,8 +155,8 @@ impl Catalog {
             Some(known) if known.identity == version.schema.identity => {
                 version.schema = Arc::clone(known);
             }
-            // Another registry has used the id for two texts. The version keeps its own, and the id
-            // the first.
+            // Another registry has used this id for two texts. The version keeps its own text, and
+            // a lookup by id returns the first text.
             Some(known) => {
                 let content = version.schema.content.clone();
                 let guid = Some(known.level5_guid());

@@ -93,7 +93,8 @@ impl Catalog {
             SchemaId::Number(number) => return self.schemas.get(&number),
             SchemaId::Guid(guid) => guid,
         };
-        // Equal texts in two formats have the same computed GUID.
+        // Several schemas can match, because equal texts in two formats have the same computed
+        // GUID. Prefer the schema whose own GUID is the requested one.
         let holders = self.guids.range((guid, 0)..=(guid, i32::MAX));
         holders.filter_map(|(_, id)| self.schemas.get(id)).min_by_key(|it| it.guid != guid)
     }

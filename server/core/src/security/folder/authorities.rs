@@ -45,7 +45,8 @@ impl ClusterFolder {
 
     /// Makes a trusted CA the one that issues certificates.
     pub(super) fn select_ca(&self, ca: &OwnAuthority) -> io::Result<()> {
-        // Earlier releases and OpenSSL take the first certificate to be that of the key.
+        // List this CA first, because earlier releases and OpenSSL pair the key with the first
+        // certificate.
         let mut trusted = self.trusted()?;
         trusted.retain(|it| it.key_id != ca.id());
         trusted.insert(0, ca.certificate.clone());

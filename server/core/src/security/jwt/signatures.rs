@@ -22,7 +22,7 @@ static PROVIDER: CryptoProvider = CryptoProvider {
 /// applies to the whole process, and that program may need to sign tokens.
 pub(super) fn install() {
     if CryptoProvider::try_get_default().is_none() {
-        // It fails only if another thread was first.
+        // This fails only if another thread has installed a provider in the meantime.
         PROVIDER.install_default().ok();
     }
 }

@@ -133,7 +133,8 @@ impl PendingFiles {
     /// Returns the candidate, unless it breaks something that works with the fallback.
     fn check(&self, peers: &[TlsReport]) -> Result<Arc<CurrentTlsConfig>, Refusal> {
         let candidate = self.candidate.clone().map_err(Refusal::Invalid)?;
-        // A node whose certificate is already rejected has nothing to lose.
+        // Skip the check if this node's current certificate is already rejected, because the
+        // candidate cannot make that worse.
         if !self.affects_peers() || self.fallback.own_rejection().is_some() {
             return Ok(candidate);
         }
