@@ -273,8 +273,8 @@ impl CallResponse {
     pub(super) fn to_error(&self, broker: &str, call: &Call) -> Error {
         let status = self.status();
         let mut error: ErrorBody = serde_json::from_slice(self.body()).unwrap_or_else(|_| {
-            // A response to HEAD has no body, and a proxy in front of the broker has its own error
-            // format.
+            // Build an error from the status if the body is not a broker's error: a response to
+            // HEAD has no body, and a proxy in front of the broker has its own error format.
             let requires_tls = self.body == PLAINTEXT_REJECTION.as_bytes();
             ErrorBody {
                 error_code: status.as_u16().into(),

@@ -39,8 +39,8 @@ impl Client {
         partition: PartitionId,
         count: u64,
     ) -> Result<u64, Error> {
-        // Unlike a read, a count needs no permission to see the records. A broker of an earlier
-        // release does not have it.
+        // Try the counts endpoint first, because it needs no permission to read the records. Fall
+        // back to a read, because a broker of an earlier release lacks that endpoint.
         if self.isolation() == Isolation::Committed
             && let Ok(counts) = self.counts(topic, &format!("?offsets={partition}:-{count}")).await
             && let Some(offset) = counts.first().and_then(|count| count.offset)

@@ -140,7 +140,9 @@ impl Client {
         })?;
         if let Some(id) = response.headers().get(CLUSTER_ID) {
             if known.judge(broker, id, Verdict::Enforcing) == Verdict::Foreign {
-                // Without a refusal, two first requests have reached different clusters.
+                // If the broker did not refuse the request, it may have executed it. That happens
+                // when two requests that were sent before the cluster's id was known reach
+                // different clusters.
                 let is_refused = response.status() == StatusCode::MISDIRECTED_REQUEST;
                 return Err(if is_refused { foreign(broker) } else { Error::Lost(reason(broker)) });
             }
@@ -176,7 +178,8 @@ impl Client {
         let is_given = self.identity.is_given(broker);
         if self.identity.known.lock().id.is_none() {
             if is_given {
-                // No cluster has identified itself, so the user's next address takes over.
+                // No cluster has identified itself yet, so trust this address, which the user gave,
+                // in place of the first one.
                 self.identity.known.lock().first = None;
                 return Ok(Verdict::Same);
             }
@@ -234,7 +237,8 @@ impl Client {
     pub(crate) fn anonymous_get(&self, url: Url) -> Request {
         let mut request = Request::new(reqwest::Method::GET, url);
         if self.security.user.is_some() {
-            // A default header can be replaced, but not removed.
+            // Send an empty value, because a request can replace a default header but not remove
+            // it.
             request.headers_mut().insert(AUTHORIZATION, HeaderValue::from_static(""));
         }
         request

@@ -65,7 +65,7 @@ impl PendingCalls {
         let mut entries = self.0.lock();
         let now = Instant::now();
         entries.retain(|_, entry| !entry.is_abandoned(now));
-        // After a single failure, it is not yet known whether the caller retries.
+        // Omit a call that has failed only once, because its caller may not retry it.
         let pending = entries.values().filter(|entry| entry.in_flight > 0 || entry.failures > 1);
         let mut calls: Vec<PendingCall> = pending.map(|entry| entry.call.clone()).collect();
         calls.sort_by_key(|call| call.since);

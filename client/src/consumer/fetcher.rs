@@ -137,7 +137,8 @@ impl Fetcher {
                             self.partition
                         );
                     }
-                    // An empty page moves the position, even if no record follows.
+                    // Send an empty page, so that the consumer's position moves even if no record
+                    // follows.
                     offset = next_offset;
                     (VecDeque::new(), offset)
                 }

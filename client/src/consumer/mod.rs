@@ -664,7 +664,8 @@ impl Consumer {
         start: StartPosition,
         end: Option<u64>,
     ) {
-        // Only a seek to an offset within the log refers to the topic that was read so far.
+        // Keep the topic id only for a seek to a nonzero offset, which refers to the topic that was
+        // read so far. Any other start position also suits a recreated topic.
         if !matches!(start, StartPosition::Offset(1..)) {
             self.topic_ids.forget(&partition);
         }

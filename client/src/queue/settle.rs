@@ -120,7 +120,9 @@ impl Queue {
             match response.and_then(|it| Ok((it.json()?, it.is_retry))) {
                 Ok((SettleResponse { results }, is_retry)) => {
                     let is_retry = is_retry || has_response || failure.is_some();
-                    // No extension brings a lost lock back, so its refusal is final.
+                    // A refusal of a retry is in doubt, because an earlier attempt may have settled
+                    // the record. A refused extension is final, because no attempt can restore a
+                    // lost lock.
                     let is_in_doubt = is_retry && action != EXTEND;
                     merge(&mut statuses, &mut request.receipts, &results, is_in_doubt);
                     has_response = true;
