@@ -204,7 +204,7 @@ rows! {
     /// The partition's only replica has stopped, or cannot read the requested data, because its
     /// disk failed or its log is corrupt.
     PartitionBroken    = 500 50004 KAFKA_STORAGE_ERROR final NotAppended;
-    /// The cluster currently has no controller, or the node has not joined the cluster yet.
+    /// The node is waiting for something, such as a controller, its metadata or an index of keys.
     NotReady           = 503 50305 COORDINATOR_NOT_AVAILABLE retriable NotAppended;
     /// The partition has fewer in-sync replicas than the topic requires.
     NotEnoughReplicas  = 503 50306 NOT_ENOUGH_REPLICAS retriable NotAppended;
