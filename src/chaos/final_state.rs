@@ -116,7 +116,8 @@ async fn abort_open_transactions(client: &Client) -> Result<(), Failure> {
     loop {
         let page = client.transactions(&query).await?;
         for transaction in page.transactions {
-            // It may have just ended. If it stays open, `stable_offsets` fails.
+            // Ignore an error, because the transaction may have just ended. If it stays open,
+            // `stable_offsets` fails.
             client.abort_transaction(&transaction.transactional_id).await.ok();
         }
         query.after = page.next;

@@ -38,7 +38,7 @@ impl Losses {
         if !hit.insert(loss.subject.clone()) {
             return None;
         }
-        // A retry may list the topics of a write in another order.
+        // Mark all topics of the write as hit, because a retry may list them in another order.
         hit.extend(operation.records.iter().map(|record| record.topic.to_string()));
         Some(loss)
     }

@@ -128,7 +128,8 @@ impl Test<'_> {
         signals.run_cancellable(create_topics(args, client)).await?;
         let seed = args.seed.unwrap_or_else(|| rand::random_range(0..RANDOM_SEED_END));
         let recorder = &Recorder::new();
-        // These faults find the most mistakes, so even a program with a single request meets them.
+        // Arm these faults from the start, so that even a program with a single request meets them.
+        // They find the most mistakes.
         for kind in args.fault_kinds() {
             if matches!(kind, FaultKind::LoseWriteResponse | FaultKind::LoseReadResponse) {
                 recorder.arm(kind);
@@ -155,7 +156,8 @@ impl Test<'_> {
         };
         verdict.allow(&args.allow);
         if args.program.is_empty() {
-            // The built-in workload and its client library are part of Ottla.
+            // The built-in workload and its client library are part of Ottla, so their mistakes
+            // count as violations.
             let own = verdict.findings.extract_if(.., |it| it.kind != FindingKind::CheckFailed);
             verdict.violations.extend(own);
         }
@@ -213,7 +215,8 @@ fn create_log(path: &Path) -> Result<ProgramLog, Failure> {
 }
 
 async fn create_topics(args: &ChaosArgs, client: &Client) -> Result<(), Failure> {
-    // A topic may be named by both flags.
+    // `--topic` and `--feed` may name the same topic, so merge them and keep the higher partition
+    // count.
     let mut topics = BTreeMap::new();
     for topic in args.topics.iter().chain(&args.feeds) {
         let partitions = topics.entry(&topic.name).or_insert(None);

@@ -109,7 +109,7 @@ pub(super) fn check_runnable(name: &OsStr) -> Result<(), Failure> {
     let candidates: Vec<PathBuf> = match std::env::var_os("PATH") {
         _ if is_path => vec![path.to_owned()],
         Some(directories) => std::env::split_paths(&directories).map(|it| it.join(name)).collect(),
-        // The system then searches its default directories.
+        // Without `PATH`, the system searches its default directories, so skip the check.
         None => return Ok(()),
     };
     if candidates.iter().any(|it| it.is_file() && access(it, Access::EXEC_OK).is_ok()) {

@@ -153,7 +153,7 @@ impl Recorder {
 
     pub(super) fn take_history(&self) -> History {
         let history = &mut self.state.lock().history;
-        // The last faults may not have been printed yet.
+        // Keep the faults in the recorder, because the last ones may not have been printed yet.
         let faults = history.faults.clone();
         std::mem::replace(history, History { faults, ..History::default() })
     }

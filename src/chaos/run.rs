@@ -115,7 +115,8 @@ impl Run<'_> {
             if step.kind.is_message_loss() {
                 recorder.arm(step.kind);
             } else if step.kind == FaultKind::KillProgram {
-                // Slow starts must neither use up the time for other faults nor multiply it.
+                // Extend the deadline by each restart, so that slow starts leave time for other
+                // faults. Cap the total, so that they cannot multiply the run's duration.
                 if restart_time < args.duration {
                     let killed = Instant::now();
                     self.restart_program().await?;
@@ -123,7 +124,8 @@ impl Run<'_> {
                     deadline += killed.elapsed();
                 }
             } else {
-                // A slow machine must see the same faults as a fast one.
+                // Extend the deadline if healing takes unusually long, so that a slow machine
+                // injects the same faults as a fast one.
                 let expected_end = Instant::now() + args.outage + USUAL_HEAL_TIME;
                 Box::pin(self.inject_outage(step)).await?;
                 deadline += expected_end.elapsed();

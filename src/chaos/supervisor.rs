@@ -50,7 +50,8 @@ async fn supervise(test: Option<Pid>, command: &[OsString]) -> io::Result<i32> {
     let mut is_stopping = false;
     while process::getppid() == test {
         reap(program, &mut code);
-        // A shell exits at once on SIGTERM, while its children still shut down.
+        // Wait for the whole process group, because a shell exits at once on SIGTERM while its
+        // children still shut down.
         let is_group_stopping = is_stopping && process::test_kill_process_group(program).is_ok();
         if code.is_some() && !is_group_stopping {
             break;
@@ -100,7 +101,8 @@ fn children() -> Vec<Pid> {
     let children = processes.filter_map(|entry| {
         let id = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
         let stat = std::fs::read(entry.path().join("stat")).ok()?;
-        // The state and the parent follow the name, which may contain any byte.
+        // The process name may contain any byte, so find its last `)`. The state and the parent's
+        // id follow it.
         let stat = String::from_utf8_lossy(&stat);
         (stat.rsplit_once(')')?.1.split_whitespace().nth(1)? == own_id).then_some(id)
     });

@@ -76,7 +76,8 @@ pub(super) async fn feed(client: Client, topic: TopicName, recorder: Arc<Recorde
         ticker.tick().await;
         let ids = next_id..next_id + u64::from(FEED_BATCH);
         next_id = ids.end;
-        // One key per request keeps it within one partition, so it cannot fail in part.
+        // All records of a request share a key, and so a partition. The request then cannot fail in
+        // part.
         let key = key(ids.start / u64::from(FEED_BATCH));
         let records: Vec<Value> =
             ids.map(|id| json!({ "key": key, "value": { "id": id } })).collect();

@@ -163,7 +163,7 @@ mod tests {
                 let value = match flag.get_value_names().and_then(<[_]>::first) {
                     Some(name) if name == "BYTES" || name == "SIZE" => "1MB",
                     Some(_) if flag.get_id() == "round_trip" => "20ms",
-                    // These take a point in time.
+                    // Skip these flags, which take a point in time and not a duration.
                     Some(_) if flag.get_id() == "until" || flag.get_id() == "deliver_at" => {
                         continue;
                     }

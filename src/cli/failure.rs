@@ -113,7 +113,8 @@ impl From<Error> for Failure {
                 Exit::Usage
             }
             Error::NotSent(_) | Error::Lost(_) | Error::Unreachable { .. } => Exit::Unavailable,
-            // A script repeats a conflict, which cannot help here.
+            // Avoid the exit code of a conflict: scripts retry on it, which cannot help with a
+            // split key.
             Error::Refused { error, .. }
                 if error.error_code == protocol::ErrorKind::SplitKey.row().code =>
             {

@@ -69,8 +69,8 @@ pub(crate) async fn explain(failure: Failure, client: &Client, flag: &str) -> Fa
     for (address, finding) in addresses.iter().zip(findings) {
         if let Some(Finding::Rejected(reason)) = finding {
             let cause = format!("the TLS handshake failed: {address}: {}", reason.description());
-            // The outcome of a write stands, because the broker may have accepted the certificate
-            // until now.
+            // Keep the message about a write's outcome, because the broker may have accepted the
+            // certificate when the write was sent.
             let message = match failure.outcome {
                 Some(_) => format!("{}; {cause}", failure.message),
                 None => cause,

@@ -189,7 +189,7 @@ async fn decommission(
             wait.set_cause(cause);
         } else if Instant::now() >= obstacles_due {
             let mut causes = vec!["all of its replicas must move first".to_owned()];
-            // They only explain the wait, so a failure to get them does not end it.
+            // The obstacles only explain the wait, so keep waiting if they cannot be fetched.
             causes.extend(client.move_obstacles().await.unwrap_or_default());
             wait.set_cause(causes.join("; "));
             obstacles_due = Instant::now() + OBSTACLES_INTERVAL;

@@ -140,7 +140,7 @@ async fn balance(
         }
     })?;
     output.flush()?;
-    // Scripts read the JSON output as an array of moves, so it has no place for these.
+    // Print the obstacles as warnings, because scripts read the JSON output as an array of moves.
     for obstacle in obstacles {
         output.warn(obstacle);
     }

@@ -79,8 +79,8 @@ pub(crate) async fn run(
     };
     let changes = &BTreeMap::from([(name.clone(), value)]);
     let apply = |client: Client| async move { client.set_cluster_config(changes).await };
-    // Every loss of a setting needs acceptance, so only a refused change needs a preview. The
-    // command then also works during an upgrade from 0.6.0, which has no dry run.
+    // Try the change first: the broker refuses one that loses anything, and only then is a preview
+    // needed. This also works during an upgrade from 0.6.0, which has no dry run.
     let applied =
         if flags.dry_run { None } else { guard::unless_refused(apply(client.clone()).await)? };
     let settings = if let Some(settings) = applied {

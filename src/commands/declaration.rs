@@ -154,7 +154,8 @@ pub(crate) async fn apply(
     for difference in &differences {
         let is_denied = |failure: &Failure| failure.error_code.is_some_and(|it| it / 100 == 403);
         let impact = match preview(&difference.step, client).await {
-            // Someone who may not change the cluster can still review a file.
+            // A dry run only warns about a denial, so that a user who may not change the cluster
+            // can still review a file.
             Err(failure) if args.dry_run && is_denied(&failure) => {
                 let (change, reason) = (&difference.change, failure.message);
                 output.warn(format!("{change}: not checked by the cluster: {reason}"));
@@ -162,7 +163,7 @@ pub(crate) async fn apply(
             }
             result => result?,
         };
-        // The steps of one topic's settings have the same changes.
+        // Warn once per topic, because the steps for its settings all have the same impact.
         if let Some(impact) = impact.as_ref().filter(|_| impacts.last() != Some(&impact)) {
             is_lossy |= guard::warn(impact, output);
         }
@@ -343,7 +344,7 @@ async fn apply_step(step: &ApplyStep, client: &Client) -> Result<(), client::Err
 fn diff(current: &Declaration, desired: &Desired, prune: bool) -> Result<Vec<Difference>, Failure> {
     let mut differences = Vec::new();
     let mut add = |change: String, step: ApplyStep| differences.push(Difference { change, step });
-    // The defaults of topics must be in place before a topic takes them.
+    // Cluster settings come first, because they include the defaults that new topics get.
     diff_settings(&current.settings, &desired.settings, prune, &mut add);
     for (name, topic) in &desired.topics {
         diff_topic(&parse_topic_name(name)?, current.topics.get(name), topic, &mut add);

@@ -328,7 +328,7 @@ async fn check_handshakes(view: &ClusterView, client: &Client) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut earliest_expiry = None;
     for broker in view.brokers.iter().filter(|broker| broker.alive) {
-        // Another broker must not respond in its place.
+        // Pin the client to this broker, so that no other broker responds in its place.
         let client = client.at_broker(&broker.http, CONNECT_TIMEOUT);
         let handshake = match client.handshake(&broker.http).await {
             Ok(handshake) => handshake,

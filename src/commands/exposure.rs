@@ -70,7 +70,7 @@ impl Content {
     pub(crate) fn remedy(self, path: &Path) -> io::Result<Option<String>> {
         let path = std::path::absolute(path)?;
         let root = path.parent().filter(|_| self == Self::Audit).unwrap_or(&path);
-        // A name such as `/dev/stdout` would lead to a file of this process.
+        // Skip device paths such as `/dev/stdout`, which would resolve to a file of this process.
         if root == Path::new("/dev") || root == Path::new("/dev/fd") {
             return Ok(None);
         }
@@ -96,7 +96,8 @@ impl Content {
     }
 
     fn command(self, root: PathBuf, mut open: Vec<PathBuf>) -> String {
-        // The node's user cannot change the root of a volume that belongs to another user.
+        // Suggest changing the root only if it has the same owner as the entries. The node's user
+        // cannot change a volume root that belongs to another user.
         let owner = |path: &Path| fs::metadata(path).map(|it| it.uid()).ok();
         let is_covered = |path: &PathBuf| path.starts_with(&root) && owner(path) == owner(&root);
         if self == Self::Data && open.iter().all(is_covered) {
@@ -104,7 +105,8 @@ impl Content {
         }
         open.sort_unstable();
         let paths: Vec<_> = open.iter().map(|it| shell_quote(it.display().to_string())).collect();
-        // Other nodes, a log collector or a backup tool may depend on the group's access.
+        // Keep the group's access, except to the data directory, because other nodes, a log
+        // collector or a backup tool may depend on it.
         let classes = if self == Self::Data { "go" } else { "o" };
         format!("chmod {classes}-rwx {}", paths.join(" "))
     }
@@ -172,7 +174,7 @@ mod tests {
 
     /// Creates a file in a new directory. The modes apply to that directory and each component.
     fn tree(file: &str, modes: &[u32]) -> TempDir {
-        // `TMPDIR` may be private.
+        // Use `/tmp`, because a private `TMPDIR` would hide the tree from other users.
         let dir = tempfile::tempdir_in(fs::canonicalize("/tmp").unwrap()).unwrap();
         let file = dir.path().join(file);
         fs::create_dir_all(file.parent().unwrap()).unwrap();

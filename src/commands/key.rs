@@ -187,7 +187,8 @@ impl KeyCommand {
 impl KeyArgs {
     fn handle(&self, client: &Client) -> Result<Key, Failure> {
         let key = if self.base64 {
-            // Records are printed with the standard alphabet, and URLs have the other one.
+            // Accept both base64 alphabets: records are printed with the standard one, and URLs use
+            // the URL-safe one.
             let text = self.key.trim_end_matches('=').replace('+', "-").replace('/', "_");
             let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|error| {
                 Failure::new(Exit::Usage, format!("key {:?} is not base64: {error}", self.key))
@@ -227,7 +228,8 @@ pub(crate) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let key = command.target().handle(client)?;
-    // This fails at once without a cluster, and lets a retry go to another broker.
+    // Discover the brokers first, to fail at once without a cluster and to let retries use another
+    // broker.
     client.discover().await?;
     let result = match &command {
         KeyCommand::Get(args) => Box::pin(get(args, &key, client, output)).await,
@@ -241,7 +243,7 @@ pub(crate) async fn run(
     };
     let unknown_topic = Some(ErrorKind::UnknownTopic.row().code);
     if result.as_ref().is_err_and(|failure| failure.error_code == unknown_topic) {
-        // This fails as well, with a hint that suggests a similar name.
+        // Describing the topic fails too, but its error has a hint that suggests a similar name.
         Box::pin(topic::describe_existing(client, &command.target().topic)).await?;
     }
     result.map(|()| Exit::Done)
@@ -307,7 +309,8 @@ async fn history(
 async fn put(args: &PutArgs, key: &Key, output: &mut Output) -> Result<(), Failure> {
     let value = match &args.file {
         Some(path) => {
-            // Ctrl-C must still end the command while it waits for standard input.
+            // Read on a blocking thread, so that Ctrl-C ends the command while it waits for
+            // standard input.
             let source = path.clone();
             let read = blocking(move || input::read_bytes(&source)).await;
             let read = read.map_err(io::Error::from).flatten();

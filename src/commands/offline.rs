@@ -84,7 +84,8 @@ impl DirectoryCopy {
             Some((Image::decode(&raft::machine_state(&bytes).ok()?).ok()?, position.index.next()))
         });
         let (mut image, mut next) = start.unwrap_or_default();
-        // The callers report the damage when they read this log like any other.
+        // Ignore an error here. The callers report the damage when they read this log like any
+        // other.
         drop(self.store.visit_intact(METADATA_GROUP, next..Index::new(u64::MAX), |entry| {
             if entry.header.position.index == next {
                 next = next.next();
@@ -317,7 +318,7 @@ fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
         let name = entry.file_name();
         name != "lost+found" && !name.to_string_lossy().starts_with(COPY_PREFIX)
     });
-    // A database must not be older than the files that count its writes.
+    // Copy `db` last, because the database must not be older than the files that count its writes.
     entries.sort_by_key(|entry| (entry.file_name() == "db", entry.file_name()));
     for entry in entries {
         let path = entry.path();

@@ -153,7 +153,8 @@ pub(crate) async fn run(
         QuotaCommand::Remove(QuotaEntityArgs { user, client_id, ip }) => {
             let quotas = client.quotas().await?;
             let mut quota = QuotaEntry { user, client_id, ip, ..QuotaEntry::default() };
-            // A stored quota may have `User:` as part of its name.
+            // Strip a `User:` prefix only if no quota matches, because a stored name may include
+            // it.
             if !quotas.iter().any(|existing| has_same_entity(existing, &quota)) {
                 quota.user = quota.user.map(|user| user_name(&user).to_owned());
             }

@@ -130,7 +130,8 @@ async fn start_workers(
         let name = (pattern != Pattern::Idempotent).then(|| producer_name(target, number));
         let mut producer = KafkaProducer::start(Arc::clone(target), name).await?;
         if pattern == Pattern::Small {
-            // The first offset of a cluster waits for the group coordinators to be created.
+            // Warm up, because a cluster's first offset commit waits for the group coordinators to
+            // be created.
             producer.send_offset(0).await?;
             producer.commit().await?;
         }

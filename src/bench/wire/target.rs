@@ -101,7 +101,8 @@ impl Target {
     /// Waits until each partition of the topic has its leader and all replicas are in sync.
     pub(in crate::bench) async fn open(client: &Client, topic: TopicName) -> Result<Self, Failure> {
         let brokers = client.discover().await?;
-        // The load has its own connections, and would measure something else through one broker.
+        // The load connects to each broker directly, so every advertised address must lead to this
+        // cluster.
         for broker in brokers.iter().filter(|broker| broker.alive) {
             if client.is_other_cluster(&broker.http).await? {
                 return Err(other_cluster(&broker.http));

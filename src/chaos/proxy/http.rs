@@ -61,7 +61,7 @@ impl HttpProxy {
         let service =
             hyper::service::service_fn(move |request| Arc::clone(&self).forward(endpoint, request));
         let server = auto::Builder::new(TokioExecutor::new());
-        // Each request has recorded its own failure.
+        // Ignore the connection's error, because each request has recorded its own failure.
         drop(server.serve_connection(TokioIo::new(program), service).await);
     }
 
@@ -85,7 +85,7 @@ impl HttpProxy {
         } else {
             Body::wrap(body)
         };
-        // The offsets count only once the node has accepted them.
+        // Hold back the offset commits, because they count only once the node has accepted them.
         let commits = std::mem::take(&mut operation.commits);
         let mut pending = self.recorder.begin(endpoint, operation);
         if let Some(end) = pending.loss(Message::Request) {

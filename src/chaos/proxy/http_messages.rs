@@ -299,7 +299,7 @@ fn add_records(
 }
 
 fn add_commits(body: &[u8], operation: &mut Operation) {
-    // A commit needs no body, and a transaction no offsets.
+    // The body may be absent or lack offsets: both commits and transactions allow that.
     let Ok(Offsets { group, offsets }) = serde_json::from_slice(body) else { return };
     if let Some(group) = group {
         operation.reader = Reader::Group(group);

@@ -148,7 +148,8 @@ impl JsonRecord<'_> {
         let key = match self.key {
             Some(key) => {
                 let bytes = to_bytes(key, self.key_encoding.unwrap_or(encoding))?;
-                // Every topic of a test cluster is new, so it sorts the keys of the native format.
+                // Sort the fields of a JSON key as the node does. It sorts native-format keys in
+                // new topics, and every topic of a test cluster is new.
                 let is_sorted = encoding == Encoding::Utf8 && !key.get().starts_with('"');
                 Some(is_sorted.then(|| sort_fields(&bytes)).flatten().unwrap_or(bytes))
             }

@@ -158,7 +158,7 @@ impl Decoder {
             };
         }
         if request.acks == 0 {
-            // The producer gets no response, and takes the records as stored.
+            // With `acks=0` the producer gets no response, and assumes that the records are stored.
             write.set_outcome(Outcome::Appended(None));
             return Some((write, None));
         }
@@ -172,7 +172,8 @@ impl Decoder {
         operation: &mut Operation,
     ) -> Option<()> {
         match expected.key? {
-            // Clients probe with versions that the node does not support, so errors are normal.
+            // Tolerate a decoding error, because clients probe with versions that the node does not
+            // support.
             metadata::Request::KEY => {
                 let response = expected.decode::<metadata::Request>(frame).unwrap_or_default();
                 let topics = response.topics.into_iter();

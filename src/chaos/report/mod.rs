@@ -62,7 +62,7 @@ pub(super) fn save(
     }
     for name in node_logs() {
         let (original, path) = (data.join(&name), directory.join(&name));
-        // A copy gets the mode of its original.
+        // Set the mode on the original, because `fs::copy` gives the copy the same mode.
         fs::set_permissions(&original, Permissions::from_mode(FILE_MODE))
             .and_then(|()| fs::copy(&original, &path))
             .map_err(|error| Failure::file(&path, &error))?;

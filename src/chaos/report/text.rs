@@ -33,7 +33,8 @@ pub(in crate::chaos) fn render(report: &Report) -> String {
 
 fn details(report: &Report, finding: &Finding) -> Vec<String> {
     let mut lines = Vec::new();
-    // The other forms of the report have an example for each fault, and this one for each kind.
+    // The text report shows one example for each kind of fault. The other formats show one for each
+    // fault.
     let mut kinds = BTreeSet::new();
     for example in &finding.examples {
         let fault = example.fault.and_then(|number| report.faults.get(number - 1));

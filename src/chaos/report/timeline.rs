@@ -113,7 +113,7 @@ fn bars(name: &str, history: &History, kind: OperationKind, base: f64, axis: Axi
         *if exchange.has_failed() { failed } else { succeeded } += 1;
     }
     let highest = counts.values().map(|(succeeded, failed)| succeeded + failed).max().unwrap_or(1);
-    // A single request must stay visible beside thousands.
+    // Bars have a minimum height, so that a single request stays visible beside thousands.
     let height = |count: u32| {
         let share = f64::from(count) / f64::from(highest);
         if count == 0 { 0.0 } else { (BARS_HEIGHT * share).max(2.0).round() }

@@ -68,7 +68,8 @@ fn status(
         Outcome::Conflict => Status::Conflict,
     };
     let Some(producer) = record.transaction else { return (status, exchange.cause) };
-    // The result holds only once the program knows that the transaction is committed.
+    // A transactional write keeps its status only if the program learned that the transaction
+    // committed.
     let ends = ends.get(&producer).map_or_default(Vec::as_slice);
     let (_, later) = ends.split_at(ends.partition_point(|(end, _)| end.sent < exchange.sent));
     let decided =
@@ -90,7 +91,8 @@ impl Sent<'_> {
         match (self.position(), other.position()) {
             (Some(own), Some(theirs)) if own.partition == theirs.partition => own < theirs,
             _ if self.attempt.request == other.attempt.request => self.index < other.index,
-            // A request without a response may still be stored after it has ended.
+            // Timing proves the order only for an acknowledged write, because a request without a
+            // response may still be stored later.
             _ => {
                 self.attempt.status == Status::Acknowledged
                     && self.exchange.ended <= other.exchange.sent

@@ -70,12 +70,13 @@ pub(in crate::chaos) fn interruptions(history: &History) -> Vec<Interruption> {
     let mut open = BTreeMap::<Activity, Interruption>::new();
     for exchange in &history.exchanges {
         for (activity, has_failed) in exchange.activities() {
-            // A long poll of a quiet topic shows that the reader is back, however it ends.
+            // A long poll of an idle topic shows that the reader has recovered, however the poll
+            // ends.
             let is_long_poll = exchange.operation.kind == OperationKind::Read
                 && exchange.operation.error.is_none()
                 && exchange.sent + LONG_POLL_MIN <= exchange.ended;
-            // A request that was already under way is no reaction to the failure. If it is a long
-            // poll, the reader was never away.
+            // A request that was already in flight at the failure does not show a recovery. If it
+            // is a long poll, the reader was never interrupted.
             let is_later = open.get(&activity).is_some_and(|it| exchange.sent >= it.failed);
             if (is_long_poll || (is_later && !has_failed))
                 && let Some(interruption) = open.remove(&activity)
@@ -114,7 +115,8 @@ fn check_addresses(history: &History, verdict: &mut Verdict) {
     let is_traffic = |it: &Exchange| it.operation.kind != OperationKind::Other;
     for (id, fault) in history.faults.iter().enumerate() {
         let (FaultKind::Kill, Some(node)) = (fault.kind, fault.node) else { continue };
-        // A program may set itself up through another address without being able to fail over.
+        // Setup requests to another address before the fault do not show that the program can fail
+        // over.
         let mut elsewhere = http().filter(|it| it.endpoint != Endpoint::Http(node));
         if elsewhere.any(|it| is_traffic(it) || it.sent >= fault.began) {
             continue;

@@ -50,7 +50,8 @@ pub(super) fn check(history: &History, state: &FinalState, verdict: &mut Verdict
         let groups = all_commits.keys().filter(|it| (&it.1, &it.2) == (topic, partition));
         let start = match (polled, commits.first()) {
             (Some(polled), _) => polled.start,
-            // With a single group, the fetches show where it was before its first commit.
+            // If only one group commits here, the unnamed fetches show its position before its
+            // first commit.
             (None, Some(&(time, offset))) if groups.count() == 1 => read.last_before(time, offset),
             (None, _) => None,
         };

@@ -69,7 +69,7 @@ impl<'a> Removals<'a> {
             if is_replaced { Removal::Explained } else { otherwise }
         };
         if matches!(sent.record.content, Content::Unencoded(_)) {
-            // The log may have the key in another form.
+            // The node encodes this record, so the log may have its key in another encoding.
             return explained_if(self.present.get(&key).is_some_and(may_follow), Removal::Unknown);
         }
         let newest = self.log.newest.get(&key).into_iter().flatten();

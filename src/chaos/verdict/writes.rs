@@ -120,7 +120,8 @@ impl<'a> TopicCheck<'a> {
             let found = sent.position().and_then(|position| self.log.records.get(&position));
             let is_kept = match (sent.position(), content) {
                 (Some(_), Content::Stored(_)) => found == Some(&content),
-                // After a loss, a later record is acknowledged at the same position.
+                // Check which write was acknowledged last at this position, because a later record
+                // can take the position of a lost one.
                 (Some(position), Content::Unencoded(_)) => {
                     found.is_some() && self.encoded.get(&position).is_some_and(|it| it.1 == content)
                 }
@@ -232,7 +233,8 @@ impl<'a> TopicCheck<'a> {
     /// Returns the mistake that explains why the retry of a stored write got a conflict.
     fn false_conflict(&self, first: &Sent<'_>, retry: &Sent<'_>) -> Option<Mistake> {
         if first.attempt.write == retry.attempt.write {
-            // An attempt without a response may have been stored only after the retry.
+            // Require proof that the first attempt was stored before the retry was sent. An attempt
+            // without a response may have been stored later.
             let was_stored = matches!(first.record.outcome, Outcome::Appended(_))
                 && first.exchange.ended <= retry.exchange.sent;
             return was_stored.then_some(mistakes::RETRY_REFUSED);

@@ -57,7 +57,7 @@ pub(crate) fn parse(json: &[u8], is_lossy: bool) -> Result<ParsedRecord<'static>
     if envelope.value_size.is_some() {
         return Err("lacks its value; run rpk without --meta-only".to_owned());
     }
-    // Any object without a value would otherwise delete its key.
+    // Without this check, any JSON object that lacks `value` would become a tombstone.
     if envelope.value.is_none() && envelope.offset.is_none() {
         return Err("has neither a value nor an offset, so rpk has not printed it".to_owned());
     }

@@ -72,7 +72,8 @@ impl Watcher {
             let is_new = reported
                 .is_none_or(|(rank, at)| cause.rank() > rank || at.elapsed() >= UPDATE_INTERVAL);
             if is_due && is_new {
-                // A broker's error often begins with the subject.
+                // A broker's error often begins with the subject, so avoid printing the subject
+                // twice.
                 let text = cause.text();
                 report(&subject, text.strip_prefix(&format!("{subject}: ")).unwrap_or(text));
                 reported = Some((cause.rank(), Instant::now()));
@@ -86,7 +87,7 @@ impl Watcher {
         let mut previous = None;
         loop {
             sleep(DIAGNOSIS_INTERVAL).await;
-            // A consumer reports its failed polls itself.
+            // Skip failed polls, because the consumer reports those itself.
             let mut calls = self.pending.list();
             calls.retain(|call| call.kind == CallKind::LongPoll && call.error.is_none());
             let cause = self.diagnose_long_polls(&calls).await;

@@ -90,7 +90,8 @@ fn may_lose_data(
 async fn await_repair(log: &str, client: &Client, output: &Output) -> Result<(), Failure> {
     let bar = output.spinner(&format!("repairing {log}"));
     let wait = Wait::begin(format!("the repair of {log}, which continues without this command"));
-    // While the leadership moves, one report can lack the log.
+    // Require two consecutive reports without remaining work, because one report can omit the log
+    // during a leader change.
     let mut was_done = false;
     loop {
         sleep(POLL_INTERVAL).await;

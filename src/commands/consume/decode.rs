@@ -144,7 +144,8 @@ impl Decoder {
         start: i64,
         records_max: u64,
     ) -> Result<Option<KeptPage>, Failure> {
-        // The consumer has applied its isolation level, and the page must have all its records.
+        // Read uncommitted, so that the page has every record that the consumer got under its own
+        // isolation level.
         let options = "read=linearizable&isolation=uncommitted&decode=schema";
         let query = format!("offset={start}&max_records={records_max}&{options}");
         let call = Call::get(format!("/v1/topics/{topic}/partitions/{partition}/records?{query}"));

@@ -128,7 +128,8 @@ pub(super) async fn run(
         if let Err(error) = destination.deliver(&records, &mut printer, output).await {
             break Err(error);
         }
-        // Ctrl-C reaches the command too, which may exit with 0 in the middle of its batch.
+        // Do not count the batch as delivered after Ctrl-C. The child command gets the signal too,
+        // and may exit with 0 in the middle of the batch.
         if !args.command.is_empty() && poll_immediate(&mut shutdown).await.is_some() {
             break Err(Failure::interrupted());
         }
@@ -168,7 +169,8 @@ pub(super) async fn run(
             result = commit_all(&mut consumer, &destination) => result.map(|()| exit),
         },
         Err(failure) => {
-            // The consumer's positions may include records that the destination did not get.
+            // Commit only the processed records, because the consumer's positions may include
+            // records that the destination did not get.
             consumer.commit_offsets(delivered.take_processed().await).await.ok();
             Err(failure)
         }

@@ -89,7 +89,8 @@ pub(super) async fn run(
         lookup_slots: Arc::new(Semaphore::new(LOOKUPS_MAX)),
         start,
         until: until.unwrap_or(Position::Latest),
-        // Without an end, a time is only where reading starts.
+        // Filter by the start time only if there is an end. Otherwise the time only selects the
+        // first offset.
         since_ms: until.and(start.time_ms()),
         follows,
         printer,

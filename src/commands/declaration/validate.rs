@@ -58,7 +58,8 @@ impl Plan<'_> {
         for Difference { change, step } in self.differences {
             match self.ask_cluster(step, client).await {
                 Ok(()) => {}
-                // Someone who may not change the cluster can still review a file.
+                // A dry run only warns about a denial, so that a user who may not change the
+                // cluster can still review a file.
                 Err(client::Error::Refused { status: 403, error, .. }) if is_dry_run => {
                     output.warn(format!("{change}: not checked by the cluster: {}", error.message));
                 }
@@ -80,7 +81,7 @@ impl Plan<'_> {
     fn invalid_values(&self, limits: ClusterLimits) -> Vec<String> {
         let steps = self.differences.iter().map(|difference| &difference.step);
         let mut problems: Vec<String> = steps.flat_map(|it| self.check_step(it, limits)).collect();
-        // Each changed setting of a topic is a step, and each of those steps checks all of them.
+        // Each changed setting is a step that checks all settings of its topic, so problems repeat.
         problems.dedup();
         let mut entities = BTreeSet::new();
         let repeated = self.desired.quotas.iter().filter(|it| !entities.insert(quota_entity(it)));
@@ -174,8 +175,8 @@ impl ClusterLimits {
         let check = |values: &BTreeMap<String, String>| {
             check_together(values, self.feature_level).map_err(|error| error.message)
         };
-        // A valid value may require other settings, so it cannot be checked alone. The others
-        // include the settings of Kafka that Ottla ignores.
+        // Check only the unrecognized or invalid settings one by one, because a valid value may
+        // require other settings. They include the Kafka settings that Ottla ignores.
         let others = values
             .clone()
             .into_iter()

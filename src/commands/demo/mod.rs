@@ -280,7 +280,7 @@ async fn supervise(
                 if result.is_ok() {
                     output.note(text::changes(&before, &statuses.borrow(), &nodes));
                 }
-                // The command may have been interrupted.
+                // Sending fails if the command that requested the action was interrupted.
                 done.send(result).ok();
             }
         }

@@ -244,7 +244,8 @@ impl Plan {
             wanted.push((owner.clone(), &mut node.http, is_any));
             wanted.push((owner.clone(), &mut node.peer, is_any));
             if node.kafka != no_listener() {
-                // A local Kafka broker often has the default port.
+                // A new demo may pick another port, because a local Kafka broker often uses the
+                // default one.
                 wanted.push((owner, &mut node.kafka, is_any || is_new));
             }
         }
@@ -363,7 +364,7 @@ mod tests {
 
     #[test]
     fn a_restart_reuses_the_previous_ports() {
-        // Any socket on the machine can take a port between the two starts.
+        // Retry, because any socket on the machine can take a port between the two starts.
         let restart = || {
             let data = tempfile::tempdir().unwrap();
             let plan = Plan::load_or_create(data.path(), Some(3), Ports::Any).unwrap().0;

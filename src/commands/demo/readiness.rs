@@ -50,8 +50,8 @@ pub(super) async fn not_ready_reason(
     node_count: usize,
 ) -> Result<Option<String>, Failure> {
     let health = node.health_report().await?;
-    // The cluster serves requests while its tier location is down, and unreadable offsets are
-    // repaired in a running one.
+    // Ignore tiering problems: the cluster serves requests while its tier location is down, and
+    // repairing unreadable offsets needs a running cluster.
     if health.problems.iter().any(|problem| problem.kind != HealthProblemKind::Tiering) {
         return Ok(Some(health.reasons.join("; ")));
     }

@@ -171,7 +171,7 @@ impl Supervisor {
         let conflict = |message: String| Failure::new(Exit::Conflict, message);
         let Some(pid) = self.child(id).map(Process::id) else {
             let statuses = self.statuses.borrow();
-            // The ports of such a node are not locked, so that it can be started by hand.
+            // The ports of an exited node are not locked, so that the user can start it by hand.
             let has_exited =
                 statuses.iter().any(|it| it.plan.id == id && it.state == State::Exited);
             if has_exited && std::net::TcpListener::bind(&node.http).is_err() {

@@ -96,7 +96,8 @@ impl TemporaryCluster {
         };
         match auth_mode {
             ClusterAuthMode::Secured => init_security(&plan, data.path())?,
-            // The default secret would stay in the home directory, which may not be writable.
+            // Write a temporary secret, because the default one is stored in the home directory,
+            // which may not be writable.
             ClusterAuthMode::Unsecured => {
                 let secret = Uuid::new_v4().to_string();
                 fs::write(secret_path(data.path()), secret).map_err(to_failure)?;

@@ -91,8 +91,8 @@ pub(super) async fn run(
     let (group, rows) = (name.as_str(), offsets.as_slice());
     let apply = |client: Client| async move { client.apply_reset(group, rows).await };
     let impact = client.preview(apply).await?;
-    // The broker checks for members before losses, so an attempt that accepts none fails before
-    // the prompt.
+    // Try the reset without accepting any loss first. The broker checks for members before losses,
+    // so an active group fails before the prompt.
     let is_refused = execute && guard::unless_refused(apply(client.clone()).await)?.is_none();
     let is_lossy = guard::warn(&impact, output);
     if is_refused {

@@ -93,7 +93,8 @@ pub(super) async fn run(
                     }
                     connected = Some(source);
                 }
-                // The source may be reachable only for the running mirror.
+                // Continue without the source, which may be reachable from the running mirror but
+                // not from here.
                 Err(failure) if !needs_source => promotion.skip_source(&failure.message)?,
                 Err(failure) if failure.exit == Exit::Unavailable => {
                     return Err(failure.hint(format!("try again when it responds; {FORCE_HINT}")));
@@ -102,7 +103,8 @@ pub(super) async fn run(
             }
         }
         match Box::pin(promotion.finish(connected.as_ref())).await {
-            // A mirror that has ended can count as running until its session expires.
+            // A stopped mirror counts as running until its session expires, so check again whether
+            // the promotion now needs the source.
             Err(error) if from.is_some() && !needs_source => {
                 promotion = Promotion::begin(client, &target, &options, &reporter).await?;
                 if !promotion.needs_source() {

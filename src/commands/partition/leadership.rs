@@ -13,7 +13,7 @@ pub(super) async fn check(
     partition: &PartitionView,
     broker: u64,
 ) -> Result<(), Failure> {
-    // A distrusted replica is never in sync.
+    // An in-sync replica can always lead, because a distrusted replica is never in sync.
     if partition.in_sync.contains(&broker) {
         return Ok(());
     }
@@ -27,12 +27,13 @@ pub(super) async fn check(
 
 fn judge_out_of_sync(broker: u64, differing: Option<&DifferingReplicas>) -> Verdict<&'static str> {
     match differing {
-        // It is only behind, and leads once it has caught up.
+        // No difference is reported, so the replica is only behind. It leads once it has caught up.
         None => Verdict::Safe,
         Some(log) if log.replacing.contains(&broker) => {
             Verdict::Loses("a repair is replacing its replica")
         }
-        // The report has only the first differences, so it cannot clear a replica.
+        // The report lists only the first differences, so it cannot prove that this replica is
+        // intact.
         Some(_) => Verdict::Unknown("the replicas differ, and its own is not in sync"),
     }
 }

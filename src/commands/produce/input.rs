@@ -129,7 +129,7 @@ impl Input {
                 let is_null = nulls.empty_value && value.is_empty() || nulls.is_marker(value);
                 let key = key.filter(|key| !nulls.is_marker(key));
                 let value = (!is_null).then_some(Cow::Borrowed(value));
-                // A string field can have the text of an object, which stays as it is.
+                // A string field whose text looks like JSON is not a JSON key, and stays unchanged.
                 let has_json_key = match (key_source, key.as_deref()) {
                     (KeySource::Field(field), Some([b'{' | b'[', ..])) => {
                         key_json(line, field)?.is_some_and(|json| !json.starts_with('"'))

@@ -75,7 +75,8 @@ pub(super) async fn run(
     if !guard.review(std::slice::from_ref(&impact), (prompt, &question), output).await? {
         return Ok(Exit::Done);
     }
-    // A confirmation fails after a concurrent change, which is harmless if nothing is removed.
+    // A confirmed request fails after any concurrent change, so confirm only if something is
+    // removed or lost.
     let is_harmless = removed.is_empty() && impact.losses.is_empty();
     let view = alter(if is_harmless { client.clone() } else { client.confirming(&impact) }).await?;
     output.done(&view, |_| format!("altered queue {name}"))?;

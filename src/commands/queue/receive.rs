@@ -86,7 +86,8 @@ pub(super) async fn run(
     }
     // A record that could not be written must not be acknowledged.
     output.flush()?;
-    // A worker that lacks the permission to describe the queue still gets its answer.
+    // Ignore an error, so that a worker without the permission to describe the queue still
+    // succeeds.
     if jobs.is_empty()
         && let Ok(view) = queue.describe().await
     {

@@ -106,8 +106,8 @@ async fn plan(
         if !args.topics.is_empty() && !args.topics.contains(&topic) {
             continue;
         }
-        // The view of the queue lacks the unavailable partitions, which must not be skipped
-        // silently.
+        // List the partitions from the topic, because the queue's view omits unavailable ones,
+        // which must not be skipped silently.
         let numbers: Vec<u32> = match args.partition {
             Some(number) => vec![number],
             None => {

@@ -55,7 +55,7 @@ pub(super) async fn run(
         drop(printed);
         return Err(Failure::new(Exit::Conflict, ""));
     }
-    // A misspelled subject accepts every schema.
+    // A subject without versions accepts every schema, so add a note in case it is misspelled.
     if tolerate(&[code::NO_SUBJECT], registry.live_version(subject, LATEST).await)?.is_none() {
         output.note(format!("note: {subject} has no version to compare the schema with"));
     }

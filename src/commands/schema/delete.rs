@@ -43,7 +43,7 @@ pub(super) async fn run(
     let what = format!("{part} of {subject}{}", if *permanent { " permanently" } else { "" });
     let risk = if *permanent { " Existing records may become unreadable." } else { "" };
     output.confirm(sure.yes, &format!("Delete {what}?{risk}")).await?;
-    // The registry removes only what was soft-deleted before.
+    // Soft-delete first, because the registry requires that before a permanent deletion.
     let mut deleted = args.delete(registry, "").await;
     if *permanent {
         tolerate(&[code::SUBJECT_DELETED, code::VERSION_DELETED], deleted)?;

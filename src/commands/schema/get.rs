@@ -36,7 +36,7 @@ pub(super) async fn run(
     match output.format() {
         Format::Json => output.json(&found)?,
         Format::Text if output.is_terminal() => output.line(text)?,
-        // Escapes would change the schema in a file that is registered again.
+        // Write the schema unescaped, so that the redirected output can be registered again.
         Format::Text => output.bytes(format!("{text}\n").as_bytes())?,
     }
     Ok(Exit::Done)

@@ -166,7 +166,8 @@ fn explain(error: Error) -> Failure {
         return error.into();
     };
     let exit = if status == 404 { Exit::NotFound } else { Exit::Conflict };
-    // A refusal has changed nothing, although its body states no outcome.
+    // Clear the outcome: a rejected request has changed nothing, although the body does not state
+    // that.
     let failure = Failure { exit, outcome: None, ..error.into() };
     let hint = match failure.error_code {
         Some(code::NO_ROUTE) if failure.hint.is_none() => {

@@ -17,7 +17,7 @@ pub(super) fn start(alias: Option<SocketAddr>, node: SocketAddr) -> Option<Proxy
 }
 
 fn forward(alias: SocketAddr, node: SocketAddr) -> io::Result<Proxy> {
-    // The node sees every forwarded client as a local one.
+    // Allow only loopback addresses, because the node sees every forwarded client as a local one.
     if !alias.ip().is_loopback() {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a loopback address"));
     }

@@ -40,7 +40,7 @@ pub(super) async fn run(
     let records_of = |partition: &PartitionView| match &counts {
         Ok(counts) => counts.iter().find(|it| it.partition == partition.partition)?.records,
         Err(error) if error.code() == Some(ErrorKind::PartitionBroken.row().code) => None,
-        // The offsets give an upper bound.
+        // Without a count, estimate from the offsets, which give an upper bound.
         Err(_) => Some(partition.high_watermark?.saturating_sub(partition.log_start_offset?)),
     };
     let records: Vec<Option<u64>> = topic.partitions.iter().map(records_of).collect();
@@ -71,7 +71,8 @@ fn format_topic(topic: &TopicView, records: &[Option<u64>], tiering: &TopicTieri
         _ if unknown == topic.partitions.len() && !has_leader => {
             "unknown: no partition has a leader".to_owned()
         }
-        // A count can also fail because the leader lacks records, or cannot read the tier.
+        // Name no cause, because a count also fails if the leader lacks records or cannot read the
+        // tier.
         _ if unknown == topic.partitions.len() => "unknown".to_owned(),
         _ => {
             format!("{records}, plus an unknown number in {}", pluralize(unknown, "partition"))

@@ -47,7 +47,7 @@ pub(super) async fn run(
     let before =
         before.resolve(client, &name, partition, ends.log_start..ends.high_watermark).await?;
     if is_lookup {
-        // A lookup by time stops at an open transaction.
+        // A lookup by time stops at an open transaction, so warn if one has limited the trim.
         let mut held =
             held_back::in_partitions(client, [(name.as_str(), partition.0)].into()).await;
         held.retain(|held| held.last_stable_offset <= before);

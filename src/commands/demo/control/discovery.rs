@@ -45,7 +45,7 @@ impl RunningDemo {
         }
         let (mut demos, silent) = Self::list(None, timeout).await;
         demos.retain(is_selected);
-        // A demo that does not respond may be the intended one.
+        // Fail instead of guessing, because the demo that does not respond may be the intended one.
         if let Some(failure) = silent.filter(|_| servers.is_empty() || demos.is_empty()) {
             return Err(failure);
         }
@@ -79,7 +79,8 @@ impl RunningDemo {
 
     async fn in_directory(data: &Path, timeout: Duration) -> Result<Option<Self>, Failure> {
         let Some(socket) = socket::of_data(data) else { return Ok(None) };
-        // A copy of a data directory names the socket of the original.
+        // Compare the directories, because a copied data directory still names the original's
+        // socket.
         let data = data.canonicalize().map_err(|error| Failure::file(data, &error))?;
         Ok(Self::at(socket, timeout).await?.filter(|demo| demo.status.data == data))
     }
@@ -97,7 +98,8 @@ impl RunningDemo {
 pub(crate) async fn stable_address(first_http: &str) -> Option<String> {
     let (demos, _) = RunningDemo::list(Some(first_http), LOOKUP_TIMEOUT).await;
     let demo = demos.into_iter().map(|it| it.status).find(|it| it.has_address(first_http))?;
-    // Nodes that were restarted by hand serve only their own addresses.
+    // The stable address is useless once all nodes have exited: it does not lead to nodes that were
+    // restarted by hand.
     demo.nodes.iter().any(|node| node.state != State::Exited).then_some(demo.http)
 }
 

@@ -52,7 +52,8 @@ impl DataLock {
         }
         remove_stale().await;
         let path = directory.join(format!("{}{:08x}", prefix(first_http), rand::random::<u32>()));
-        // A socket that does not listen yet looks stale, so it gets its extension afterwards.
+        // Add the `.sock` extension only once the socket listens. Before that, another demo would
+        // remove it as stale.
         let listener = UnixListener::bind(&path).map_err(to_failure)?;
         let socket = self.socket.insert(path.with_extension("sock"));
         fs::rename(&path, &socket).map_err(to_failure)?;
@@ -101,7 +102,7 @@ async fn remove_stale() {
     for socket in list(None) {
         let connected = UnixStream::connect(&socket).await;
         if connected.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
-            // Another demo may have just removed it.
+            // Ignore an error, because another demo may have just removed the socket.
             fs::remove_file(socket).ok();
         }
     }

@@ -40,7 +40,7 @@ pub(super) fn read(stream: Stream, content: Content, sink: &Sink) -> Result<(), 
             while let Some(rest) = line.strip_prefix(MARK.as_bytes()) {
                 line = rest;
             }
-            // The last of the joined files is empty.
+            // A byte order mark at the very end means that the last concatenated file is empty.
             if line.is_empty() && buffer.ends_with(MARK.as_bytes()) {
                 break;
             }

@@ -209,7 +209,7 @@ impl Sink {
         let failure = |error| self.failure(&error);
         let decoded = stream.decompress().and_then(|stream| stream.decode(encoding));
         let mut stream = decoded.map_err(failure)?.convert_carriage_returns();
-        // Find the wrong encoding before any record is sent, as far as the input has arrived.
+        // Check the buffered input for a wrong encoding before any record is sent.
         let start = stream.peek(|start| !start.is_empty()).map_err(failure)?;
         let line_at = |offset| 1 + count_lines(start.iter().take(offset));
         if let Some(offset) = start.iter().take(TEXT_CHECK_BYTES).position(|byte| *byte == 0) {

@@ -90,7 +90,7 @@ pub(super) fn read(stream: Stream, args: &CsvArgs, sink: &Sink) -> Result<(), Fa
     let (mut stream, preamble) = skip_preamble(stream, args).map_err(failure)?;
     let quotes = args.quotes.unwrap_or(Quotes::Csv);
     let has_header = args.columns.is_empty();
-    // No record can be sent before the first row below the header has arrived.
+    // Wait for the first data row. This delays nothing, because no record can be sent before it.
     let start = stream.peek(|start| has_rows(start, 1 + usize::from(has_header)));
     let start = start.map_err(failure)?;
     reject_other_syntax(start, sink)?;
@@ -300,7 +300,8 @@ impl<'a> Table<'a> {
     fn is_header(&self, cells: &[&str], is_file_start: bool) -> bool {
         let mut cells = cells.iter().map(|cell| cell.trim());
         let mut names = self.columns.iter().map(|it| if it.is_index { "" } else { &it.name });
-        // In a single column, such a row is as likely to be data.
+        // With a single column, a row that equals the header may well be data, unless it starts a
+        // file.
         (self.columns.len() > 1 || is_file_start)
             && names.all(|name| cells.next() == Some(name))
             && cells.all(str::is_empty)
@@ -318,7 +319,8 @@ impl<'a> Table<'a> {
         let filled = || cells.iter().map(|cell| cell.trim()).filter(|cell| !cell.is_empty());
         let is_name = |cell: &&str| {
             self.folded_names.binary_search_by(|name| name.chars().cmp(fold(cell))).is_ok()
-                // Columns may be numbered, and then their names are likely values too.
+                // Ignore names without letters within a file, because numeric column names are
+                // likely to occur as values too.
                 && (is_file_start || cell.contains(char::is_alphabetic))
         };
         let names = filled().filter(is_name).collect::<BTreeSet<_>>().len();
@@ -355,7 +357,8 @@ impl<'a> Table<'a> {
     fn write_object(&self, line: u64, cells: &[&str], object: &mut Vec<u8>) -> Result<(), Failure> {
         self.check_shape(line, cells)?;
         for (index, Column { name, json_type, is_index }) in self.columns.iter().enumerate() {
-            // A spreadsheet's empty columns on the left look like an index.
+            // Skip an empty index cell, because a spreadsheet's empty left columns look like an
+            // index.
             let is_margin = *is_index && cells.get(index).is_none_or(|it| it.trim().is_empty());
             if name.is_empty() || is_margin {
                 continue;

@@ -37,7 +37,7 @@ pub(super) struct Admission {
 pub(super) fn admit(names: &Names, volume: Volume, roster: &Roster) -> Result<Admission, String> {
     let departed = volume.label.filter(|label| label.is_leaving && roster.is_removed(label.node));
     let node = match volume.label {
-        // Whether a node with data is still a member is the cluster's decision.
+        // A node with data keeps its id, and the cluster decides whether it is still a member.
         Some(label) if volume.has_data && departed.is_none() => label.node,
         None if volume.has_data => roster.assigned(names)?,
         Some(_) | None => id_for_empty_volume(names, roster)?,

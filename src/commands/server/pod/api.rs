@@ -116,7 +116,7 @@ impl Api {
         }
         #[derive(Deserialize)]
         struct Spec {
-            // The API omits a zero.
+            // The Kubernetes API omits this field if it is zero.
             #[serde(default)]
             replicas: u64,
         }
@@ -166,7 +166,7 @@ pub(super) fn address(host: &str, port: u64) -> String {
 }
 
 async fn send<T: DeserializeOwned>(request: RequestBuilder) -> Result<T, ApiError> {
-    // The kubelet rotates the token.
+    // Read the token for every request, because the kubelet rotates it.
     let token =
         protocol::text::read(format!("{ACCOUNT}/token")).map_err(|error| unavailable(&error))?;
     let sent = request.bearer_auth(token.trim()).send().await;

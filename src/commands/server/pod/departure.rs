@@ -67,7 +67,8 @@ impl Pod {
                     if earlier_state.is_none() {
                         earlier_state = Some(self.state(server));
                         self.is_leaving.store(true, Ordering::Relaxed);
-                        // The label comes first: a node without replicas is removed at once.
+                        // Write the label first, because the cluster removes a node without
+                        // replicas at once.
                         self.write_label(true).await;
                     }
                     self.leave(server).await
@@ -107,8 +108,8 @@ impl Pod {
         let Err(reason) = self.set_state(server, BrokerState::Leaving).await else {
             return "its replicas are moving; see `ottla partition moves`".to_owned();
         };
-        // A decommission is refused as a whole. A repair moves each replica that has a place, so
-        // that the end of the grace period takes as few as possible. The next round repeats both.
+        // A decommission is all or nothing. A repair moves each replica that fits elsewhere, so
+        // that few are left when the grace period ends. The next round tries both again.
         if self.set_state(server, BrokerState::Draining).await.is_ok() {
             let brokers = vec![NodeId(self.node)];
             let request = MoveRequest::Away { brokers, to: None, cause: MoveCause::Repair };

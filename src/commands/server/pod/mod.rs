@@ -126,7 +126,7 @@ impl Pod {
                 admission::admit(&names, volume, &roster).map_err(refusal)?;
             tls_links::create(config, node)?;
             let claim = roster.claim(&names, node, volume.has_data);
-            // Even without new entries, this proves that the pod may write the roster.
+            // Write even if there are no new entries, to verify that the pod may update the roster.
             if let Err(error) = api.set_entries(&names.roster(), &claim.0).await {
                 if !roster.excuses(&claim, &error) {
                     outage.wait(error).await?;
@@ -173,7 +173,8 @@ impl Pod {
 
     /// Labels the volume, and keeps the roster current for the lifetime of the node.
     pub(super) async fn publish(&self, server: &Server) -> ! {
-        // Only a node that has started is sure that the data is its own.
+        // Label the volume only now, because a successful start proves that the data belongs to
+        // this node.
         if !self.is_labelled {
             self.write_label(false).await;
         }

@@ -48,7 +48,7 @@ impl Pod {
     pub(in super::super) async fn await_new_address(&self, server: &Server) {
         let Some((host, advertised)) = &self.external else { return pending().await };
         loop {
-            // Pods that started together must not all find it safe to stop at the same moment.
+            // Stagger the checks by ordinal, so that pods do not all find it safe to stop at once.
             sleep(ADDRESS_INTERVAL + Duration::from_secs(self.names.ordinal)).await;
             match read_external(host, &self.names, &self.api).await {
                 Ok(address) if address != *advertised => {

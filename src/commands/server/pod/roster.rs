@@ -90,11 +90,12 @@ impl Roster {
     pub(super) fn claim(&self, names: &Names, node: u64, has_data: bool) -> Self {
         let is_known = self.0.contains_key(&names.pod);
         let mut added = Self::default();
-        // An unused id is the operator's choice for the pod's next volume.
+        // Keep an assigned id that has not joined yet, because the operator chose it for the pod's
+        // next volume.
         if !(is_known && self.assigned(names).is_ok_and(|next| !self.has_joined(next))) {
             added.0.insert(names.pod.clone(), node.to_string());
         }
-        // The data is older than this roster, so a cluster exists.
+        // Data that this roster does not know predates it, so the cluster is already bootstrapped.
         if has_data && !is_known {
             added.0.insert(BOOTSTRAPPED.to_owned(), "true".to_owned());
         }

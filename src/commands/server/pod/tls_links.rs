@@ -34,7 +34,7 @@ fn fill(folder: &Path, secrets: &Path, node: u64) -> Result<(), Failure> {
              {node}=NAMES`, or list {node} in the chart's security.certManager.nodeIds"
         )));
     }
-    // cert-manager delivers the CA with each certificate.
+    // Without a shared CA file, use the one that cert-manager delivers with the node's certificate.
     let shared = secrets.join(AUTHORITY);
     let authority = if shared.exists() { shared } else { own(AUTHORITY) };
     let mut links = vec![(AUTHORITY, authority), (CERTIFICATE, own("crt")), (KEY, own("key"))];

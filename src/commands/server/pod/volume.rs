@@ -90,7 +90,7 @@ mod tests {
     fn setting_a_node_aside_empties_the_volume_and_deletes_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path();
-        // An earlier attempt has moved one directory.
+        // Simulate an interrupted earlier attempt, which has moved one directory.
         for name in ["lost+found", "segments", "removed-node-4/state", "removed-node-104/state"] {
             fs::create_dir_all(data.join(name)).unwrap();
         }
