@@ -37,7 +37,8 @@ fn create(path: &Path, mode_below: fn(u32) -> u32) -> io::Result<()> {
     let Some(parent) = path.parent() else { return Ok(()) };
     match DirBuilder::new().mode(mode_below(fs::metadata(parent)?.mode())).create(path) {
         Ok(()) => match File::open(parent) {
-            // A drop directory lets users create entries, but not open it.
+            // Skip the sync if the parent is write-only: users may create entries in it, but not
+            // open it.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
             parent => parent?.sync_all(),
         },
@@ -56,7 +57,8 @@ fn root_mode(parent: u32) -> u32 {
 fn top_level_mode(root: u32) -> u32 {
     let has = |bit| root & bit != 0;
     if has(GROUP_SEARCH) && !has(OTHERS_SEARCH) {
-        // The root admits only its group, which the new directory may not inherit.
+        // The root already keeps others out. Allow everyone below it, because the new directory may
+        // not inherit the root's group.
         0o777
     } else if has(GROUP_WRITE) && !has(OTHERS_WRITE) {
         0o770

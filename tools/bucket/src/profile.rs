@@ -81,7 +81,7 @@ fn read_file(path: Option<&Path>) -> Result<BTreeMap<String, BTreeMap<String, St
     };
     let mut parser = Ini::new_cs();
     parser.set_multiline(true);
-    // A secret may contain `#` or `;`.
+    // Disable inline comments, because a secret may contain `#` or `;`.
     parser.set_inline_comment_symbols(Some(&[]));
     let sections = parser.read(text);
     let sections = sections.map_err(|error| format!("{}: {error}", path.display()))?;
@@ -132,7 +132,7 @@ impl CredentialProcess {
         if !output.status.success() {
             return Err(format!("the command failed with {}", output.status));
         }
-        // The parser's error could quote a secret.
+        // Discard the parser's error, because it could quote a secret.
         let issued: ProcessCredentials = serde_json::from_slice(&output.stdout).map_err(
             |_secret| "the output is not a JSON object with AccessKeyId and SecretAccessKey",
         )?;

@@ -118,7 +118,8 @@ fn with_credentials(
         "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
         "AWS_METADATA_ENDPOINT",
     ];
-    // Only AWS itself accepts the credentials of an instance's role.
+    // Fall back to the instance's role only on AWS, because no other service accepts its
+    // credentials.
     if role_variables.iter().any(|name| env.contains_key(*name))
         || (is_aws(endpoint) && !is_enabled(env, "AWS_EC2_METADATA_DISABLED"))
     {

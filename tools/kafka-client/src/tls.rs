@@ -32,7 +32,7 @@ pub(crate) enum Trust {
 #[expect(deprecated, reason = "the workspace uses ring; see docs/internals/decisions.md")]
 pub(crate) fn provider() -> CryptoProvider {
     let mut provider = crypto::ring::default_provider();
-    // P-384 comes first by default, and makes a handshake cost several times as much.
+    // Move P-384 from first to last, because it makes a handshake cost several times as much.
     provider.kx_groups.sort_by_key(|group| group.name() == rustls::NamedGroup::secp384r1);
     provider
 }

@@ -176,7 +176,7 @@ mod tests {
         let (mut client, mut server) = open(&link, &target).await;
         let (mut quiet_client, mut quiet_server) = open(&link, &target).await;
         server.write_u8(1).await.unwrap();
-        // The link reads the response no later than these requests.
+        // These two requests give the link time to read and drop the response.
         assert_delivers(&mut client, &mut server).await;
         assert_delivers(&mut client, &mut server).await;
         link.set(Fault::None);

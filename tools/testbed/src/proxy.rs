@@ -20,7 +20,7 @@ pub async fn connect(address: impl tokio::net::ToSocketAddrs) -> io::Result<TcpS
 }
 
 fn without_delay(socket: TcpStream) -> TcpStream {
-    // A failure only costs latency.
+    // Ignore an error, which only costs latency.
     socket.set_nodelay(true).ok();
     socket
 }
@@ -175,7 +175,8 @@ mod tests {
         let address = port.address();
         for _ in 0..2 {
             let client = async {
-                // The port listens again only after this future was first polled.
+                // Yield first, because `serve_until` starts to listen only after it has polled this
+                // future.
                 tokio::task::yield_now().await;
                 let mut socket = connect(address).await.unwrap();
                 assert_echoes(&mut socket).await;

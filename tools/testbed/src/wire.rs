@@ -64,7 +64,8 @@ async fn pump(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, wire: &impl Wire) -
     };
     let write = async move {
         while let Some((due, chunk)) = receiver.recv().await {
-            // Every timer is rounded up to a millisecond, even one that is due.
+            // Skip the sleep if the chunk is due, because even an expired timer is rounded up to a
+            // millisecond.
             if due > Instant::now() {
                 sleep_until(due.into()).await;
             }

@@ -112,7 +112,8 @@ impl Entry {
             drop(fs::remove_file(&staging));
             return written;
         }
-        // A directory that already existed may come from a write that has not synced it yet.
+        // Sync existing directories too, because the write that created one may not have synced it
+        // yet.
         let mut directories = self.parents().into_iter().chain([self.anchor.as_path()]);
         directories.try_for_each(|directory| File::open(directory)?.sync_all())
     }
@@ -172,7 +173,7 @@ impl Entry {
                     let name = path.strip_prefix(&self.root).ok().and_then(Path::to_str);
                     found.extend(name.map(|name| (name.to_owned(), metadata.len())));
                 } else if is_abandoned(&metadata) {
-                    // The next listing tries again.
+                    // If the removal fails, the next listing tries again.
                     drop(fs::remove_file(path));
                 }
             }
@@ -192,7 +193,7 @@ impl Entry {
             let path = child?.path();
             if path.extension().is_some_and(|it| it == STAGING_EXTENSION) {
                 if fs::metadata(&path).is_ok_and(|it| is_abandoned(&it)) {
-                    // The next listing tries again.
+                    // If the removal fails, the next listing tries again.
                     drop(fs::remove_file(path));
                 }
                 continue;

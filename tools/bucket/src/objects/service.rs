@@ -54,7 +54,7 @@ struct Shared {
 }
 
 impl fmt::Debug for Service {
-    // The environment has secrets.
+    // Print only the location, because the stored environment contains secrets.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "s3://{}/{}", self.0.bucket, self.0.prefix)
     }
@@ -78,7 +78,8 @@ impl Service {
         })?;
         let client = match connect(bucket, &prefix, &env) {
             Err(error) if error.kind == ErrorKind::InvalidInput => return Err(error),
-            // The credentials may appear later, for example when an agent has written them.
+            // Other errors are not fatal, because credentials may appear later, for example once an
+            // agent has written them.
             client => Mutex::new(client.map_err(|error| error.message_and_hint())),
         };
         let bucket = bucket.to_owned();
@@ -88,7 +89,7 @@ impl Service {
     pub(super) async fn put(&self, path: &str, chunks: Vec<Bytes>) -> Result<(), Error> {
         let payload: &PutPayload = &chunks.into_iter().collect();
         self.send(|client| async move {
-            // The signature hashes the whole object within one poll.
+            // Signing hashes the whole object within one poll, which blocks the thread.
             poll_blocking(client.put(&Path::from(path), payload.clone())).await.map(drop)
         })
         .await
@@ -98,7 +99,8 @@ impl Service {
         let options = &GetOptions { range: Some(range.into()), ..GetOptions::default() };
         self.send(|client| async move {
             let response = match client.get_opts(&Path::from(path), options.clone()).await {
-                // A missing bucket and a misconfigured proxy also respond with status 404.
+                // Check the error code, because a missing bucket or a misconfigured proxy also
+                // yields 404.
                 Err(error) if has_code(&error, &["NoSuchKey"]) => return Ok(None),
                 Err(error) if has_status(&error, "416") => return Ok(Some(Bytes::new())),
                 response => response?,

@@ -124,7 +124,8 @@ pub async fn create(
         let mut jobs = backup.topics.values().flat_map(|(_, jobs)| jobs);
         let overrun = jobs.find(|job| job.has_overrun()).map(|job| job.log.name());
         match overrun.filter(|_| result.is_ok()) {
-            // The next pass reuses the files of this one, so it is shorter.
+            // Compaction has overtaken this pass, so run another. It reuses these files, and is
+            // therefore shorter.
             Some(_) if passes < PASSES_MAX => {
                 let topics = backup.current_snapshot().topics.into_values();
                 previous = topics.filter(|it| !it.is_in_location).map(|it| (it.id, it)).collect();
@@ -446,7 +447,8 @@ impl<'a> Backup<'a> {
         report.caveats.extend(fallback.warning());
         report.left_out.iter().chain(&report.caveats).for_each(|warning| reporter.warn(warning));
         self.snapshot.caveats = report.caveats;
-        // The offsets cannot be vouched for if a partition is missing.
+        // If a partition is missing and there are no fallback offsets, mark the offsets as
+        // unchecked.
         let is_checked = self.omission_kind.is_none() || !fallback.offsets.is_empty();
         self.snapshot.replaced_offsets = is_checked.then_some(fallback.offsets);
         Ok(())

@@ -85,7 +85,8 @@ impl Baseline {
             adds_records |= logs.iter().zip(&ends).any(|(it, end)| *end < it.ends().high_watermark);
             baseline.ends.insert(topic.source.name.to_string(), ends);
         }
-        // Otherwise this may be a repetition, after which no earlier offset is the restore's.
+        // A restore that adds no records may be a rerun, so do not attribute the offsets of earlier
+        // backups to it.
         if !adds_records {
             baseline.completed = Completed::Current;
             return Ok(baseline);
@@ -142,7 +143,8 @@ impl Baseline {
                 let (topic, number) = (commit.at.topic.to_string(), commit.at.partition.0);
                 let replaced = earlier.replaced_offsets.as_ref();
                 let replaced = replaced.and_then(|it| it.get(group)?.get(&topic)?.get(&number));
-                // `--latest-offsets` has chosen between the two.
+                // Record both offsets, because the earlier restore used either, depending on
+                // `--latest-offsets`.
                 for offset in replaced.copied().into_iter().chain([commit.offset]) {
                     self.groups.insert((group.to_owned(), topic.clone(), number, offset));
                 }

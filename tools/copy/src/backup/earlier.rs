@@ -19,7 +19,8 @@ pub(super) async fn find(
     lacking: &[LackingPartition],
 ) -> Result<Option<Snapshot>, Error> {
     let mut names = Snapshot::names(storage).await?;
-    // The records of a tier location are cut by time even at a moment, so that one must be earlier.
+    // Skip `current` if it leaves records to a tier location, because those are cut by time even at
+    // its moment.
     let own = current.name();
     names.retain(|name| *name < own || (*name == own && !current.without_tiered_records));
     for name in names.iter().rev().take(SNAPSHOTS_MAX) {

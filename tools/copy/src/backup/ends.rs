@@ -222,13 +222,14 @@ pub(super) async fn choose(
     shorten(&mut ends.lines);
     let names: Vec<String> = sources.iter().flat_map(|(_, logs)| logs).map(Log::name).collect();
     let mut split = split_partitions(&scans, names);
-    // Partitions upload at different times, and nothing tells what the others have lost.
+    // Treat all tiered partitions with transactions as split: they upload at different times, so it
+    // is unknown which records each has lost.
     if scans.iter().filter(|scan| !scan.began_earlier.is_empty()).count() > 1 {
         stored_with_transactions.retain(|name| !split.contains(name));
         split.append(&mut stored_with_transactions);
     }
     if has_moment && ends.lacking.is_empty() {
-        // Every partition has the commits of the moment, and no others.
+        // No transaction is split, because every partition has exactly the commits of the moment.
         split.clear();
     }
     ends.lines.extend((!split.is_empty()).then(|| format!("! {}", describe_split(&split))));
@@ -314,7 +315,8 @@ fn end_at_moment(log: &mut SavedLog<'_>, scan: &mut Scan, ends: &mut Ends) -> u6
     scan.finish(true);
     let settled_end = saved.transactions.as_ref().and_then(|it| it.settled_end);
     match scan.spans.open().values().map(|span| span.first_offset).min() {
-        // Nothing needs aborting, so a later restore or a mirror can continue the topic.
+        // End before the first open transaction. Nothing then needs aborting, so a later restore or
+        // a mirror can continue the topic.
         Some(first) if settled_end.is_some_and(|end| end <= first) => log.truncate(first),
         Some(_) => {
             log.truncate(limit);

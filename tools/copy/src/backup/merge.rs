@@ -39,7 +39,7 @@ pub(super) fn join(files: Vec<(SavedFile, Bytes)>) -> Option<Vec<RecordBatch>> {
         }
         batches.extend(RecordBatch::split_stored(content).ok()?);
     }
-    // Only a file without records holds a hole.
+    // Drop the empty batches that mark holes. The merged file needs one only if it has no records.
     batches.retain(|batch| batch.record_count() > 0);
     if batches.is_empty() {
         batches.push(batch::hole_before(next));

@@ -202,7 +202,8 @@ pub async fn restore(
             } else {
                 Box::pin(open_snapshot(storage, Some(&name), options, reporter)).await?
             };
-            // A backup has no records after its moment, but a tier location does.
+            // Keep the time limit only for a tier location, which unlike a backup has records after
+            // its moment.
             let goes_on = snapshot.without_tiered_records || is_location(&snapshot);
             (until, has_gone_back) = (until.filter(|_| goes_on), true);
         }
@@ -293,7 +294,7 @@ impl<'a> Restore<'a> {
                 .keys()
                 .any(|it| !options.latest_offsets.iter().any(|group| group == it));
         let is_whole = ends.split.is_empty() && (ends.lacking.is_empty() || !has_groups);
-        // The backups of earlier releases have no moments, and only warn.
+        // Backups of earlier releases have no moment to go back to, so their restore only warns.
         if is_whole
             || options.may_split_transactions
             || (snapshot.moment_ms.is_none() && !is_location(snapshot))
@@ -358,7 +359,7 @@ impl<'a> Restore<'a> {
             ));
         }
         if !uncut.is_empty() {
-            // No timestamp is this late, so the files are only verified.
+            // No timestamp reaches `i64::MAX`, so this call verifies the files and cuts nothing.
             ends::choose(&mut uncut, Some(i64::MAX), false, reporter).await?;
             lines.push(format!(
                 "= topic {} is restored whole, so that every record has its schema",
@@ -690,7 +691,8 @@ impl<'a> Restore<'a> {
         if is_intact {
             return Ok(None);
         }
-        // Whoever names the original topic wants its records back, and would get none.
+        // A user who names the original topic expects its trimmed records back, so fail instead of
+        // silently restoring none.
         if !options.topics.is_empty()
             && existing.is_some_and(|topic| topic.id == source.id)
             && let Some(trimmed) = Trimmed::find(target, source, logs, existing).await?
@@ -752,7 +754,8 @@ impl<'a> Restore<'a> {
         let (mut ahead, mut diverged_groups) = (BTreeSet::new(), BTreeSet::new());
         let mut wanted = BTreeMap::new();
         if self.has_gone_back {
-            // A group without an offset at the moment had consumed nothing by then.
+            // Default existing groups to the log start, because a group without an offset at the
+            // moment had consumed nothing by then.
             let by_id: BTreeMap<Uuid, &SourceTopic> = topics
                 .values()
                 .filter_map(|topic| Some((*plan.target_ids.get(&topic.id)?, *topic)))

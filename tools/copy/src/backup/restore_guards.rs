@@ -10,7 +10,7 @@ pub(super) fn completeness(is_complete: bool, named: &[bool]) -> Verdict<()> {
     if named.contains(&false) {
         Verdict::Loses(())
     } else if named.is_empty() && !is_complete {
-        // An unfinished backup does not know what it lacks.
+        // An unfinished backup does not list the topics that it lacks.
         Verdict::Unknown(())
     } else {
         Verdict::Safe
@@ -35,7 +35,7 @@ pub(super) fn batch_sizes(
         );
         let failure = Error::new(ErrorKind::Conflict, message)
             .hint("raise --http-body-bytes-max on the target's nodes");
-        // The part of a batch is encoded again, to a size that is not known yet.
+        // A partly restored batch is encoded again, so its final size is not known yet.
         let is_whole = restored.start <= offsets.start && offsets.end <= restored.end;
         return if is_whole { Verdict::Loses(failure) } else { Verdict::Unknown(failure) };
     }

@@ -94,7 +94,7 @@ pub(super) fn lower(commit: &mut Commit, group: &str, replaced: &GroupOffsets) {
     let safe = partitions.and_then(|partitions| partitions.get(&commit.at.partition.0));
     if let Some(safe) = safe.filter(|safe| **safe < commit.offset) {
         commit.offset = *safe;
-        // The metadata describes the later offset.
+        // Clear the metadata, because it describes the offset that was replaced.
         commit.metadata.clear();
     }
 }
@@ -114,7 +114,8 @@ async fn find_earlier(
             }
             earlier => earlier?,
         };
-        // The offsets of a backup were checked only against its own topics.
+        // Skip a backup with another selection, because its offsets were checked only against its
+        // own topics.
         let has_topics = earlier.selection.is_none() || earlier.selection == snapshot.selection;
         if earlier.replaced_offsets.is_none() || !has_topics {
             continue;

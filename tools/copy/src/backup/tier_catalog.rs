@@ -103,7 +103,8 @@ impl Catalog {
             }
             topics.push((histories, is_deleted));
         }
-        // A topic that the metadata has lost shares its name with the one that was created again.
+        // Sort the newest first, because a topic that was lost from the metadata and created again
+        // appears twice under one name.
         topics.sort_by_key(|(histories, _)| {
             Reverse(histories.first().map(|it| it.newest.written_ms))
         });
@@ -188,7 +189,8 @@ fn histories_of(id: Uuid, partitions: &BTreeMap<u32, PartitionHistories>) -> Vec
         });
         let partitions: BTreeMap<_, _> = chosen.collect();
         let readable = partitions.values().flatten();
-        // An earlier history may have been tiered although the current one is not.
+        // For an earlier history, prefer a manifest with active tiering, because the current
+        // history may not be tiered.
         let is_tiered = |it: &Manifest| depth > 0 && it.tier.is_active;
         let newest = Arc::clone(readable.max_by_key(|it| (is_tiered(it), it.written_ms))?);
         let mut partition_count = newest.topic.partitions;

@@ -19,7 +19,8 @@ pub(super) async fn merge(source: &TierSource<'_>, backup: &mut Snapshot) -> Res
         let saved = backup.topics.get(name).cloned();
         let is_wanted = match &saved {
             None => backup.selection.is_none(),
-            // The topic was created again, after the backup or before it.
+            // The topic was recreated, so use the tier location's topic only if it was written
+            // after the backup began.
             Some(saved) if saved.id != stored.id => stored.newest.written_ms >= begun_ms,
             Some(saved) if saved.is_in_location || covers(stored, saved) => true,
             Some(_) => {
@@ -63,7 +64,8 @@ pub(super) async fn merge(source: &TierSource<'_>, backup: &mut Snapshot) -> Res
         backup.topics.insert(name, SavedTopic { partitions, ..topic });
     }
     if source.topics.is_empty() && backup.selection.is_none() {
-        // These may be topics that were created after the backup.
+        // Report unknown directories without a readable manifest as omissions, because they may be
+        // topics created after the backup.
         let saved: Vec<String> = backup.topics.values().map(|it| it.id.to_string()).collect();
         let unknown =
             catalog.undescribed.iter().filter(|it| !saved.iter().any(|id| it.contains(id)));

@@ -22,7 +22,8 @@ pub(super) async fn find(
     until: Option<i64>,
     lacking: &[LackingPartition],
 ) -> Result<Option<Snapshot>, Error> {
-    // An abandoned history mixes partitions of different times.
+    // Only the current history can use moments, because an abandoned one mixes partitions of
+    // different times.
     let Some(StateName { cluster, is_deleted, depth: 0 }) = parse_name(&current.name()) else {
         return Ok(None);
     };
@@ -60,7 +61,8 @@ fn at_moment(
     let mut all_ends = Vec::new();
     for (name, topic) in &current.topics {
         let known = moment.topics.get(&topic.id);
-        // A topic that the moment lacks was empty only if it is newer, and not deleted or lost.
+        // A topic that the moment lacks counts as empty only if it is newer than the moment. An
+        // older one was deleted or lost by then.
         if known.is_none() {
             let (_, stored) = catalog.topics(0).find(|(_, it)| it.id == topic.id)?;
             if stored.newest.written_ms < time {
@@ -84,7 +86,7 @@ fn at_moment(
         saved.moment_end = Some(ends.high_watermark);
         saved.offsets_end = Some(ends.commits_end);
     }
-    // This drops the offsets of a later moment.
+    // Reset the declaration to drop the group offsets of a later moment.
     earlier.cluster = Declaration::default();
     earlier.cluster.topics.clone_from(&current.cluster.topics);
     let names: BTreeMap<_, _> =
@@ -96,12 +98,13 @@ fn at_moment(
 /// Returns whether a partition that can be restored up to `end` shows exactly the commits of a
 /// moment. From `fork` on, its records were replaced after that moment.
 fn can_reach(moment: StoredEnds, saved: &SavedPartition, end: u64, fork: Option<u64>) -> bool {
-    // Without its marker, a later transaction passes for plain records. The plan reports that of a
-    // gap as a loss.
+    // Require the markers after the moment, because a later transaction without its marker looks
+    // like plain records. Gaps are exempt, because the plan reports them as a loss.
     let unmarked_below = saved.transactions.as_ref().map_or(0, |it| it.unmarked_below);
     let has_markers = unmarked_below <= moment.last_stable_offset.max(saved.log_start)
         || saved.gaps.as_ref().is_some_and(|gaps| !gaps.is_empty());
-    // A recovery that loses only records which were not uploaded abandons no history.
+    // Check the leader epochs too, because a recovery that loses only records which were not
+    // uploaded leaves no abandoned history.
     let recovered = saved.epochs.iter().find(|start| start.epoch > moment.leader_epoch);
     let fork = fork.into_iter().chain(recovered.map(|start| start.start_offset)).min();
     moment.commits_end <= end && has_markers && fork.is_none_or(|it| it >= moment.high_watermark)

@@ -125,7 +125,8 @@ impl TierSource<'_> {
         let discarded = tier.discarded.iter().filter(|it| it.end > *log_start);
         gaps.extend(discarded.map(|offsets| Gap::new(offsets, "they were discarded".to_owned())));
         gaps.sort_by_key(|gap| gap.first_offset);
-        // A gap may have had the commit marker of any earlier batch.
+        // Treat everything below the last gap as unmarked, because a gap may have held the commit
+        // marker of any earlier batch.
         let gaps_end = gaps.iter().map(|gap| gap.last_offset + 1).max().unwrap_or(0);
         let unmarked_below = manifest.unmarked_below.max(gaps_end);
         Ok(SavedPartition {

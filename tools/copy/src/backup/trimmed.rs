@@ -33,7 +33,8 @@ impl Trimmed {
         for (number, ends) in (0..).zip(&existing.partitions).take(saved.len()) {
             let ends = match ends {
                 Some(ends) => *ends,
-                // The partition had no leader, which does not show that it has all its records.
+                // The partition had no leader in the inventory, so query its offsets instead of
+                // assuming that it is complete.
                 None => target.history(&source.name, PartitionId(number), false).await?.ends,
             };
             present.push(ends.log_start_offset..ends.high_watermark);

@@ -184,7 +184,8 @@ pub async fn verify(
     let checked = visit_files(&listed, None, reporter, |checked| {
         match checked {
             Ok(file) => records += file.records,
-            // Every further read would wait for the location in vain.
+            // Stop if the location is unavailable, because every further read would wait for it in
+            // vain.
             Err(failure) if failure.kind == ErrorKind::Unavailable => return Err(failure),
             Err(failure) => problems.add(failure),
         }
@@ -255,7 +256,8 @@ pub(super) async fn check_missing_files(
     for (topic, logs) in topics {
         let allowed = u64::try_from(topic.source.settings().batch_bytes_max()).unwrap_or(u64::MAX);
         for (log, planned) in logs.iter().zip(&topic.partitions) {
-            // The choice of the ends has read these, so they are read again only on suspicion.
+            // `ends::choose` has verified these files, so read one again only if it may contain an
+            // oversized batch.
             let is_verified = is_cut || log.is_in_location();
             let ends = log.ends();
             for file in log.files_from(planned.end) {

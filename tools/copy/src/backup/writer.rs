@@ -530,7 +530,8 @@ impl Reader<'_> {
             Ok(read) => return Ok(read),
             Err(error) => error.lost_offsets().filter(|it| it.contains(&from)).ok_or(error)?,
         };
-        // A later backup must not reuse these files, and pass for complete.
+        // Prevent the reuse of these files, because a later backup would then appear complete
+        // despite the lost offsets.
         self.state.compaction = None;
         self.job.lost.lock().push(from..lost.end);
         let page = Page { next: lost.end, unmarked_below: lost.end, ..Page::default() };
@@ -554,7 +555,8 @@ impl Reader<'_> {
 }
 
 fn fingerprint(batch: &RecordBatch) -> Fingerprint {
-    // Compaction can take a batch out of its transaction.
+    // Hash a transactional batch without its producer, because compaction can turn it into a plain
+    // batch.
     let batch =
         &if batch.is_transactional() { batch.clone().without_producer() } else { batch.clone() };
     let checksum = crc32c::crc32c(batch.bytes().get(UNCHECKED_BYTES..).unwrap_or_default());

@@ -27,7 +27,8 @@ impl KafkaCluster {
     ) -> Result<(ClusterWideState, Vec<String>), Error> {
         let mut state = ClusterWideState::default();
         let mut warnings = Vec::new();
-        // Each kind needs its own permission, and a dry run names all that are missing.
+        // Collect all failures, because each kind needs its own permission and a dry run lists
+        // every missing one.
         let mut failures = Vec::new();
         for kind in kinds {
             match kind {
@@ -150,8 +151,8 @@ fn convert_quota(
         }
     }
     for limit in entry.values {
-        // Ottla's quotas are positive integers. Kafka's are positive too, so a whole one that
-        // yields 0 is too large to count.
+        // Ottla's quotas are positive integers. Kafka's are positive too, so an integer that
+        // converts to 0 is too large to represent, and means no limit.
         let value = match limit.value.round_to_u64() {
             0 if limit.value.is_integer() => None,
             rounded => Some(rounded.max(1)),

@@ -140,7 +140,7 @@ impl KafkaCluster {
         id: Uuid,
     ) -> Result<(), Error> {
         let layout = read_layout(&self.pool, leader, Some(name)).await?;
-        // The leader's metadata may only be behind. The next attempt finds out.
+        // Make a mismatch retriable, because the leader's metadata may only be stale.
         let confirmed = layout.topic(name, id).map(drop);
         confirmed.map_err(|error| Error::new(ErrorKind::Unavailable, error.message))
     }

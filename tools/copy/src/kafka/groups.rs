@@ -112,8 +112,8 @@ impl KafkaCluster {
     }
 
     async fn read_offsets(&self, pending: PendingCommits) -> Result<GroupOffsets, Error> {
-        // If a topic is created again in the meantime, its offsets get the old id and match no
-        // topic.
+        // Take the layout first. If a topic is recreated during the read, its offsets then get the
+        // old id and match no topic.
         let layout = self.layout();
         let groups = self.groups().await?.into_iter().filter(|it| it.kind != GroupKind::Share);
         let responses = stream::iter(groups).map(|group| async move {

@@ -48,7 +48,7 @@ impl KafkaCluster {
                 layout.topics.iter().filter(|(name, it)| !it.is_internal && is_selected(name));
             let topics: Vec<_> = topics.collect();
             self.load_settings(&topics).await?;
-            // In this order, no start exceeds its end.
+            // Read the log starts before the high watermarks, so that no start exceeds its end.
             let starts = self.bounds(Bound::LogStart, is_selected).await;
             let ends = self.bounds(Bound::HighWatermark, is_selected).await;
             let describe = |(name, topic): (&String, &Topic)| {

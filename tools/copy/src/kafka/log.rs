@@ -82,7 +82,8 @@ impl<'a> KafkaLog<'a> {
             bound(Bound::LastStable),
             bound(Bound::HighWatermark)
         );
-        // The three responses are not of one moment, but offsets only grow.
+        // The three offsets were read at different times. They only grow, so raise each to at least
+        // the previous one.
         let log_start_offset = start?;
         let last_stable_offset = stable?.max(log_start_offset);
         let high_watermark = end?.max(last_stable_offset);

@@ -49,7 +49,8 @@ impl MappedAcls {
 /// Returns the name of a user in the target. Only the subject of a certificate changes.
 pub(super) fn user_name(name: &str, mapping: &NameMapping) -> String {
     let mapped = common_name(name).and_then(|common_name| mapping.name(name, &common_name));
-    // A certificate with this name must not get the rules for everyone, or pass its own on.
+    // Never map a certificate to `*`: it would get the rules for everyone, and everyone would get
+    // its rules.
     mapped.filter(|it| it != "*").unwrap_or_else(|| name.to_owned())
 }
 

@@ -55,7 +55,8 @@ pub(super) fn of_topic(topic: &str, partitions: usize, entries: &[ResourceResult
             }
             continue;
         };
-        // A size limit deletes whole segments, so smaller ones would keep fewer records.
+        // With a size limit, copy even Kafka's default segment size. Retention deletes whole
+        // segments, so smaller ones would keep fewer records.
         let affects_retention = has_size_limit && setting.name == "segment.bytes";
         if config_source == KAFKA_DEFAULT
             && STORAGE_TUNING.contains(&setting.name)
@@ -121,7 +122,8 @@ pub(super) fn of_share_group(group: &str, entries: &[ResourceResult]) -> Transla
             Ok(setting) if setting.name == names::ISOLATION => translated.warnings.push(format!(
                 "! queue {group}: {name}={value} is not copied, so it delivers only committed records"
             )),
-            // Every group also lists the settings of the other kinds of group.
+            // Ignore unknown defaults, because Kafka lists the settings of all kinds of group for
+            // every group.
             Err(_) if !is_explicit => {}
             Ok(_) | Err(_) => translated.warnings.push(format!(
                 "! queue {group}: {name}={value} is not copied: Ottla does not support it"

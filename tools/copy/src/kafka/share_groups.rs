@@ -118,8 +118,8 @@ impl ShareGroups {
                 let start = match reported.get(&partition).copied() {
                     None if starts_at_end => end,
                     None => 0,
-                    // Kafka's stored start offset stays behind the last acknowledgement, but its
-                    // lag is exact.
+                    // A lag of 0 means that all records are finished. Kafka's lag is exact, whereas
+                    // its stored start offset trails the last acknowledgement.
                     Some((start, Some(0))) => start.max(end),
                     Some((start, lag)) => {
                         let finished = end.saturating_sub(start).saturating_sub(lag.unwrap_or(0));

@@ -18,7 +18,8 @@ impl KafkaCluster {
             for broker in self.layout().brokers.values() {
                 let request = describe_log_dirs::Request { topics: None };
                 let mut response = self.call(broker, 1..=4, &request).await?;
-                // Before version 3, a refusal is an empty response.
+                // Before version 3, Kafka reports a denial as an empty response without an error
+                // code.
                 if response.results.is_empty() && response.error_code == 0 {
                     response.error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
                 }

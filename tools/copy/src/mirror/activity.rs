@@ -139,7 +139,8 @@ impl Snapshot {
         }
         let active = kafka.active_groups().await?;
         for group in &active {
-            // Workers do not show their internal topics, whose usual names have this word.
+            // Connect workers do not report their internal topics, so recognize those by their
+            // usual names.
             let is_internal =
                 |topic: &String| topic.contains("connect") || topic.contains(&group.name);
             if group.is_connect && self.stable.keys().any(is_internal) {

@@ -40,8 +40,8 @@ async fn count(source: &Client, topic: &str, lagging: &Lagging) -> Option<BTreeM
     if lagging.is_empty() {
         return Some(BTreeMap::new());
     }
-    // A count ends at the first open transaction, but a failover would also lose the records behind
-    // it.
+    // Look up the held-back records too: a count ends at the first open transaction, but a failover
+    // would also lose the records after it.
     let held = held_back::in_topics(source, [topic]).await;
     let starts: Vec<_> = lagging
         .iter()

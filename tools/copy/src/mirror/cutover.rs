@@ -62,7 +62,7 @@ impl Cutover<'_> {
         let mut idle = Snapshot::read(self.kafka, &self.names).await?;
         drop(wait);
         idle.check_idle(self.kafka, &first).await?;
-        // A group that cannot be read may have offsets in these topics.
+        // Fail if any group cannot be read, because it may have offsets in these topics.
         combine_failures(std::mem::take(&mut idle.groups.denied))?;
         self.warn_about_selection().await?;
         self.warn_about_connect().await?;
@@ -70,8 +70,8 @@ impl Cutover<'_> {
         self.check_share_groups(&idle)?;
 
         let copies = Box::pin(self.await_copies(&idle.topics, stop)).await;
-        // A writer that has woken up explains a failure of the copies better than that failure
-        // does.
+        // Defer a failure of the copies until after the next idle check, because a producer that
+        // has resumed is the more useful error.
         if let Ok(copies) = &copies {
             let mut account = Account::new(self.source, self.target);
             Box::pin(account.assess(&|name| self.names.contains(name), false)).await?;
@@ -168,7 +168,8 @@ impl Cutover<'_> {
             let incomplete = self.check_copies(topics, &mut complete).await?;
             let Some((topic, reason)) = incomplete.first_key_value() else { return Ok(complete) };
             let views = status(self.target.client(), None).await?;
-            // The remaining records may name new schemas.
+            // The registry's copy is needed too, because the remaining records may refer to new
+            // schemas.
             let is_needed = |name: &str| incomplete.contains_key(name) || name == registry::TOPIC;
             let stopped = views
                 .iter()

@@ -164,7 +164,8 @@ async fn delete_empty_groups(
     target: &RemoteCluster,
     mut groups: BTreeSet<&String>,
 ) -> Result<(), Error> {
-    // A group's offsets in a topic that this user may not describe are hidden too.
+    // Delete nothing if topics may be hidden from this user, because a group's offsets in them are
+    // hidden too.
     if groups.is_empty() || target.inventory().await?.hidden_topics != Some(0) {
         return Ok(());
     }
@@ -224,7 +225,8 @@ pub(super) async fn find(
     target: &RemoteCluster,
     names: &BTreeSet<&str>,
 ) -> Result<(Pairs, Ahead), Error> {
-    // In this order, a commit in between does not look like a rewind.
+    // Read the target before the source, so that a commit between the reads does not look like a
+    // rewind.
     let current = offsets::read(target).await?;
     let committed = source.offsets().await?;
     let topics = source.poll(&|name| names.contains(name)).await?.topics;
@@ -286,7 +288,8 @@ impl Follower {
     ) -> Result<BTreeSet<String>, Error> {
         let mut ahead = pairs.ahead(committed, target);
         if ahead.keys().any(|key| self.is_own(key, target)) {
-            // The cached offsets may lack a commit of the target's own consumers.
+            // Read the target again, because the cached offsets may lack a commit by its own
+            // consumers.
             *target = offsets::read(cluster).await?;
             ahead = pairs.ahead(committed, target);
         }

@@ -115,7 +115,8 @@ async fn check_capacity(mirror: &Mirror<'_>, plans: &[TopicPlan]) -> Result<(), 
 fn judge_capacity(validated: Result<(), Error>, topics: usize, replicas: u32) -> Verdict<Error> {
     use protocol::ErrorKind::{InvalidSettings, PolicyViolation};
     let Err(failure) = validated else { return Verdict::Safe };
-    // The request has no settings, so these are the limits on replicas and on the metadata's size.
+    // The request has no settings, so these errors can only mean the limits on replicas and on the
+    // metadata's size.
     let limits = [InvalidSettings, PolicyViolation].map(|kind| Some(kind.row().code));
     if limits.contains(&failure.error_code) {
         let message = format!(

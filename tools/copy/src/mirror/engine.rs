@@ -239,7 +239,8 @@ impl<'a> Mirror<'a> {
         }
         let mut plan = planner.plan(topic, logs, existing).await?;
         if let Some(kafka) = self.source.kafka() {
-            // Some of these come from the brokers' defaults, so the user may not expect them.
+            // Print the settings, because some come from the Kafka brokers' defaults and may be
+            // unexpected.
             let settings: Vec<_> =
                 plan.shape.config.iter().map(|(name, value)| format!("{name}={value}")).collect();
             if existing.is_none() && !settings.is_empty() {
@@ -251,7 +252,7 @@ impl<'a> Mirror<'a> {
                     plan.source.name
                 ));
             }
-            // A dry run reports these with the losses.
+            // A dry run reports these warnings together with the losses instead.
             if self.options.mode != Mode::DryRun {
                 plan.lines.extend(kafka.setting_warnings(plan.source.id));
             }
@@ -325,7 +326,8 @@ impl<'a> Mirror<'a> {
         let (topic, partition) = copy.source().topic_partition();
         let is_registry = topic.as_str() == registry::TOPIC;
         let permits = if is_retry { &self.retry_permits } else { &self.copy_permits };
-        // The pages that wait for the registry's copy may hold all permits.
+        // The registry takes no permit, because pages that wait for its schemas may hold all of
+        // them.
         let permit = if is_registry { None } else { Some(permits.acquire().await) };
         let await_schemas = async {
             if is_registry || self.options.session.without_schemas {

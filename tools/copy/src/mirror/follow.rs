@@ -428,7 +428,8 @@ async fn follow_offsets(mirror: &Mirror<'_>) -> ! {
         };
         report(mirror, "group offsets", Box::pin(round).await);
         if has_rounds(mirror) {
-            // The transactions wait for the next round, so a long one must not delay it further.
+            // Count the interval from the round's start, because held transactions wait for the
+            // next round and a long round must not delay them further.
             tokio::time::sleep_until(start + OFFSET_SYNC_INTERVAL).await;
         } else {
             pace(start, source_interval(mirror, OFFSET_SYNC_INTERVAL)).await;

@@ -59,7 +59,8 @@ impl<'a> Account<'a> {
         copies_acls: bool,
     ) -> Result<(), Error> {
         let Some(kafka) = self.source.kafka() else { return Ok(()) };
-        // In this order, neither a commit nor a trim during the reads looks like a loss.
+        // Read the target, then the source's offsets, then its topics, so that a concurrent commit
+        // or trim does not look like a loss.
         let inventory = self.target.inventory().await?;
         let positions = offsets::read(self.target).await?;
         let committed = self.source.offsets().await?;
@@ -217,7 +218,8 @@ impl<'a> Account<'a> {
                     return Ok(());
                 }
             };
-            // Without any of Kafka's grants, the target has its own rules.
+            // A target that has none of Kafka's grants manages its own ACLs, so skip the
+            // comparison.
             if !acls.rules.iter().any(|it| it.permission == "allow" && current.acls.contains(it)) {
                 return Ok(());
             }

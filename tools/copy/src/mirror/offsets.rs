@@ -151,7 +151,8 @@ impl OffsetFollower {
             let topics = mirror.source.poll(mirror.options.is_selected).await?.topics;
             let names: BTreeMap<_, _> = topics.into_iter().map(|it| (it.id, it.name)).collect();
             let pairs = Pairs::of_copies(mirror, &copies, |id| names.get(id).cloned());
-            // A reading from before a rewind would undo it.
+            // Discard the waiting offsets after a rewind in the source, because committing them
+            // would undo it.
             self.waiting.take_if(|_| !pairs.ahead(&source, target).is_empty());
             let diverged = self.follow_rewinds(mirror, &pairs, &source, target).await?;
             rounds::report(mirror, |round| {
@@ -173,7 +174,8 @@ impl OffsetFollower {
         };
         let lacking = await_output(mirror, &reading.topics).await?;
         if lacking.is_empty() {
-            // A group that the target rejects must not keep the others at this reading.
+            // Take the reading before the commit, so that one rejected group does not keep the
+            // others at these offsets.
             let Some(Reading { offsets, read_at, .. }) = self.waiting.take() else { return Ok(()) };
             self.commit(mirror, offsets, &copied_ends(mirror), target).await?;
             mirror.progress().offsets_synced = read_at;
@@ -182,7 +184,7 @@ impl OffsetFollower {
         if !reading.is_reported && reading.read_at.elapsed() >= WARN_AFTER {
             reading.is_reported = true;
             if mirror.source.kafka().is_some() {
-                // This is the normal state of a first copy.
+                // Only print a note, because waiting is normal during the first copy.
                 let names = first_names(&lacking);
                 mirror.reporter.note(&format!(
                     "group offsets follow once these partitions have caught up: {names}"
@@ -193,7 +195,8 @@ impl OffsetFollower {
         }
         let starts = start_offsets(source, &reading.topics, target, &copied_ends(mirror));
         if let Some(kafka) = mirror.source.kafka() {
-            // No copy ever reaches an end that was unknown, or the end of a deleted topic.
+            // Discard a reading that would wait forever, because a copy never reaches an unknown
+            // end or the end of a deleted topic.
             let is_unreachable = |topic: &InventoryTopic| {
                 topic.partitions.contains(&None) || kafka.topic_id(&topic.name) != Some(topic.id)
             };
@@ -215,7 +218,7 @@ pub(super) fn cuts<'a>(
         if copy.is_some_and(|copy| copy.is_promoted) {
             continue;
         }
-        // The settings do not matter here, and the user may be unable to read them.
+        // Use empty settings: they do not matter here, and the user may be unable to read them.
         let topic = InventoryTopic { config: Some(BTreeMap::new()), ..topic.clone() };
         let Ok((topic, logs)) = mirror.source.open(topic) else {
             continue;
@@ -245,7 +248,8 @@ async fn await_output(
         }
         sleep(CATCH_UP_POLL_INTERVAL).await;
     };
-    // Kafka does not tell which of the missing records are the output of transactions.
+    // Count every lagging partition, because Kafka does not report which missing records are the
+    // output of transactions.
     if mirror.source.kafka().is_some() {
         return Ok(behind.iter().map(|cut| cut.source.name()).collect());
     }

@@ -109,7 +109,8 @@ async fn copy_offsets(
         topics.iter().cloned().partition(|topic| copies.contains_key(&topic.id));
     let mut ends = cuts(mirror, &healthy);
     if mirror.source.kafka().is_some() {
-        // Kafka has nothing to tell about a partition that is complete.
+        // Check only incomplete partitions, because Kafka reports nothing useful about a complete
+        // one.
         ends.retain(|cut| cut.stable_end < cut.source_end);
     }
     let mut report = cut::check(mirror.source.ottla(), &ends).await?;
@@ -117,8 +118,8 @@ async fn copy_offsets(
         mirror.reporter.warn(warning);
     }
     for cut in cuts(mirror, &failed) {
-        // The failure of the topic is reported already. If it cannot be checked either, it may lack
-        // output.
+        // The topic's failure is already reported. If this check fails too, assume that the copy
+        // lacks output.
         if cut.lacks_output().await.unwrap_or(true) {
             report.lacking_output.push(cut);
         }

@@ -146,7 +146,8 @@ impl<'a> Promotion<'a> {
         if pending.is_empty() {
             return Ok(());
         }
-        // Only hidden groups are known to read visible topics. The rest may belong to others.
+        // Fail only for hidden groups, which are known to read visible topics. Anything else that
+        // is hidden may belong to other users.
         let hidden = Hidden::of(&source.poll(&|_| false).await?, &source.offsets().await?);
         if self.options.topics.is_none() {
             Hidden { groups: hidden.groups, ..Hidden::default() }.check(source)?;
@@ -178,7 +179,8 @@ impl<'a> Promotion<'a> {
             Cluster::Ottla(cluster) => self.copy_rest(source, cluster, stop, on_copied).await?,
             Cluster::Kafka(kafka) => Box::pin(self.cut_over(source, kafka, stop)).await?,
         }
-        // A running mirror may have added topics, which were not checked.
+        // Refresh the status, but drop topics that a running mirror has added, because they were
+        // not checked.
         let mut views = status(self.target.client(), self.options.topics.as_ref()).await?;
         let checked: BTreeSet<&String> = self.views.iter().map(|view| &view.topic).collect();
         views.retain(|view| checked.contains(&view.topic));
@@ -303,7 +305,7 @@ impl<'a> Promotion<'a> {
             options.enforce(LossKind::Offsets, Verdict::Unknown(reason), reporter)?;
         }
         if options.force {
-            // This comes last, because it stops the mirror only for a few seconds.
+            // Run this check last, because it pauses the mirror only for a few seconds.
             let pending = views.iter().filter(|view| !has_failed_over(view));
             let names =
                 pending.filter(|it| it.source_cluster_id.is_some()).map(|it| it.topic.as_str());
@@ -383,7 +385,8 @@ async fn check_groups(
     match groups.map(|groups| groups.concat()) {
         Some(groups) if groups.is_empty() => Ok(()),
         Some(groups) => Err(later_offsets_failure(groups)),
-        // Without the source and its mirror, nothing more can be known.
+        // With `--force`, continue: without the source or a report of its mirror, the offsets
+        // cannot be compared.
         None if options.force => Ok(()),
         None => {
             let message = "the mirror has not reported whether groups are ahead of the source";
@@ -512,7 +515,8 @@ async fn lag_failure(
     topic: &str,
     reason: String,
 ) -> Error {
-    // The copy waits at the same offset, but only the source knows the transactional id.
+    // Prefer the source: the copy is held at the same offset, but only the source knows the
+    // transactional id.
     let cluster = source.and_then(Source::ottla).unwrap_or(target);
     let held = held_back::in_topics(cluster.client(), [topic]).await;
     let Some(first) = held.first() else {

@@ -134,7 +134,8 @@ pub(super) async fn copy_queues(mirror: &Mirror<'_>) -> Result<Vec<Error>, Error
     mirror.reporter.plan(&plan.lines())?;
     let is_incomplete = plan.is_incomplete;
     let mut failures = plan.apply(mirror.source.ottla(), mirror.session.target()).await;
-    // A promotion relies on this copy. The cutover from Kafka copies the share groups again.
+    // Incomplete progress is an error, because a promotion relies on it. A Kafka source is exempt,
+    // because the cutover copies its share groups again.
     if is_incomplete && mirror.source.ottla().is_some() {
         let message =
             "the progress of a queue is not copied, because one of its partitions is unavailable";

@@ -67,8 +67,8 @@ pub(super) async fn check(
             let consequence =
                 "so the disk space is unknown, and hidden topics and groups go unnoticed";
             let message = format!("{error}, {consequence}");
-            // A tenant of a shared cluster moves only its own topics, and does not get this
-            // permission.
+            // Block only a whole-cluster migration. A tenant of a shared cluster moves only its own
+            // topics, and does not get this permission.
             if mirror.options.is_whole_cluster {
                 readiness.blockers.push(Error { message, ..error });
             } else {
@@ -197,7 +197,7 @@ impl Readiness {
 /// Reads the oldest batch of each partition, which needs the permission to read and has the oldest
 /// message format.
 async fn probe(mirror: &Mirror<'_>, topic: &InventoryTopic) -> Result<(), Error> {
-    // The plan reports unreadable settings.
+    // Use empty settings, because the plan already reports unreadable ones.
     let topic = InventoryTopic { config: Some(BTreeMap::new()), ..topic.clone() };
     let (topic, logs) = mirror.source.open(topic)?;
     for (log, ends) in logs.iter().zip(&topic.partitions) {

@@ -55,7 +55,7 @@ pub(super) async fn report(
     change(&mut round);
     let is_writing = round.state == RoundState::Writing;
     if !is_writing {
-        // A later report repeats this one if it is lost.
+        // Save the round before sending it, so that the next report repeats it if this one is lost.
         mirror.rounds.report.lock().clone_from(&round);
     }
     let target = mirror.session.target();
@@ -199,7 +199,8 @@ async fn stage_partition(
     let mut staged = Page { next: start, ..Page::default() };
     while staged.next < goal && bytes.load(Ordering::Relaxed) < STAGED_BYTES_MAX {
         let (page, history) = read_undecided_with_history(log, staged.next).await?;
-        // The ordinary steps handle the rare pages whose markers are gone.
+        // Stop staging at a page whose markers may be gone. The ordinary copy steps handle that
+        // rare case.
         if page.next <= staged.next || page.may_lack_markers(staged.next) {
             break;
         }
@@ -208,7 +209,7 @@ async fn stage_partition(
         staged.batches.extend(page.batches.into_iter().filter(|it| span(it).start >= from));
         (staged.next, staged.log_start) = (page.next, page.log_start);
         (staged.unmarked_below, staged.history) = (page.unmarked_below, Some(history));
-        // The batches of the first read are the ones that may have been open for longest.
+        // Keep the earliest read's value, because its transactions may have been open the longest.
         staged.undecided_from = staged.undecided_from.or(page.undecided_from);
     }
     if staged.history.is_some() {

@@ -220,7 +220,8 @@ impl Source {
                 Ok(view) => view.id != topic.id,
                 Err(error) => is_deleted(&error.into()),
             },
-            // A topic that was created again stays an error, because its records are not migrated.
+            // A recreated topic does not count as deleted and stays an error, because its records
+            // are not migrated.
             Cluster::Kafka(cluster) => cluster.topic_id(&topic.name).is_none(),
         }
     }

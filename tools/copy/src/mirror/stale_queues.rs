@@ -54,8 +54,8 @@ async fn remove_topics(
         return Ok(());
     }
 
-    // A list omits the queues that the user may not describe, and a queue also loses a topic that
-    // is deleted.
+    // Confirm with the source: its list omits queues that the user may not describe, and a queue
+    // also loses a topic when that topic is deleted.
     let original = describe_all(source, vec![name.clone()]).await?.remove(name);
     let ids = topic_ids(source).await?;
     let view = mirror.poll_target(Instant::now()).await?;

@@ -72,7 +72,8 @@ pub(super) async fn commit_offsets(
     let groups: BTreeSet<&str> = rejected.iter().map(|rejected| rejected.group.as_str()).collect();
     commits.retain(|(group, ..), _| !groups.contains(group.as_str()));
     target.rows.extend(commits);
-    // The cutover from Kafka checks every group itself. Any other promotion relies on the status.
+    // Only warn for a Kafka source, because the cutover checks every group itself. Any other
+    // promotion relies on the mirror's status.
     if mirror.options.mode == Mode::Continuous && mirror.source.kafka().is_some() {
         for failure in rejected.chunks(1).filter_map(|group| check_rejected(group).err()) {
             mirror.warn_once(&format!("{}; {EXCLUSION_HINT}", failure.message));
@@ -85,7 +86,8 @@ pub(super) async fn commit_offsets(
 /// Fails if the target has rejected a group for another reason than its members.
 pub(super) fn check_rejected(rejected: &[RefusedGroup]) -> Result<(), Error> {
     offsets::check_rejected(rejected).map_err(|failure| {
-        // An invalid group is a precondition that the user can meet, like the others of a cutover.
+        // Report an invalid group as a conflict, like the other preconditions of a cutover that the
+        // user can fix.
         let kind =
             if failure.kind == ErrorKind::Other { ErrorKind::Conflict } else { failure.kind };
         Error::new(kind, failure.message).hint(EXCLUSION_HINT)
@@ -104,7 +106,7 @@ pub(super) async fn plan_cluster_state(
 ) -> Result<(ClusterWideStatePlan, ClusterWideState), Error> {
     let kinds = mirror.options.include;
     let (mut desired, mut warnings) = mirror.source.state(kinds).await?;
-    // A dry run reports these with the other losses.
+    // Skip this in a dry run, which reports widened ACLs together with the other losses.
     if let Some(kafka) = mirror.source.kafka()
         && kinds.contains(&ClusterStateKind::Acls)
         && mirror.options.mode != Mode::DryRun
@@ -123,7 +125,8 @@ pub(super) async fn plan_cluster_state(
     }
     let removable = if mirror.options.prune { &current } else { previous };
     let mut plan = ClusterWideStatePlan::new(&target.cluster, &current, removable, &desired)?;
-    // A running mirror prints a plan whenever it has more than warnings.
+    // Add informational lines only to a plan with changes, because a running mirror prints every
+    // plan that has more than warnings.
     let has_changes = plan.lines.iter().any(|line| !line.starts_with('!'));
     plan.lines.extend(warnings.into_iter().filter(|line| has_changes || line.starts_with('!')));
     Ok((plan, desired))

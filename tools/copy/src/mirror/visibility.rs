@@ -96,8 +96,8 @@ fn judge_unlisted(error: &Error, is_whole_cluster: bool, sees_any_name: bool) ->
     } else if is_whole_cluster && !sees_any_name {
         "grant Describe on the cluster or on all topics and groups, or select topics with --topics"
     } else {
-        // A tenant of a shared cluster moves only its own topics. From a user who sees any name,
-        // something is hidden only on purpose.
+        // Either a tenant of a shared cluster is moving only its own topics, or the user may
+        // describe any name, so that anything hidden is hidden on purpose.
         return Verdict::Safe;
     };
     Verdict::Unknown(format!("{error}, so hidden topics and groups go unnoticed; {remedy}"))

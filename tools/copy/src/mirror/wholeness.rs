@@ -55,7 +55,7 @@ pub(super) async fn check(
         sleep(POLL_INTERVAL).await;
         found = rounds(target, names, !dry_run).await?;
     }
-    // Two mirrors are at different moments.
+    // Require a single mirror, because two mirrors would be at different moments.
     if let [MirrorRound { state: RoundState::Whole, moment_ms, .. }] = found.as_slice() {
         if let Some(time) = moment_ms.map(format_time) {
             reporter.note(&format!("transactions and group offsets are those of {time}"));

@@ -200,8 +200,8 @@ async fn last_records(
 ) -> Result<BTreeMap<u128, LastRecord>, Error> {
     let mut last = BTreeMap::new();
     let mut next = start;
-    // Compaction may replace a record with one that was appended during the first round. The second
-    // is too short for that.
+    // Read twice, because compaction may replace a record with one that was appended during the
+    // first pass. The second pass is too short for that to recur.
     for _ in 0..2 {
         let end = log.history().await?.last_stable_offset.max(next);
         let mut cursor = Cursor::new(log, next..end);

@@ -193,7 +193,7 @@ pub(super) fn check_cuts(
     }
     match copy.cut.filter(|cut| cut.end == end) {
         None => Ok(end),
-        // A restore that is run again finds its own result.
+        // A rerun of a restore finds the aborts that its first run wrote.
         Some(cut) if kind == CopyKind::Restore && cut.start == source.ends.high_watermark => {
             Ok(cut.start)
         }

@@ -245,7 +245,8 @@ async fn add_history(log: &impl Log, from: u64, mut page: Page) -> Result<(Page,
         return Err(Error::new(ErrorKind::Unavailable, message));
     }
     let unmarked_below = history.transactions.as_ref().map_or(0, |it| it.unmarked_below);
-    // Flattening would commit the transactions that were open during the read.
+    // Fail so that the read is retried, because flattening would commit the transactions that were
+    // open during it.
     if page.undecided_from.is_some_and(|start| start < page.next.min(unmarked_below)) {
         let message = format!("{} was compacted while it was read", log.name());
         return Err(Error::new(ErrorKind::Unavailable, message));

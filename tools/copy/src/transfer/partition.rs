@@ -200,8 +200,8 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         outcome.caveat = Box::pin(self.find_lost_markers(&page, &history)).await?;
         let mut may_lack_tombstones =
             self.is_search_due || page.may_lack_tombstones(from, self.horizon, &history);
-        // Half of the time is a margin for the source's clocks and for the duration of its
-        // cleaning.
+        // Check after half of the tombstone retention. The other half is a margin for the source's
+        // clocks and for the duration of its cleaning.
         let mut is_check_due = page.tombstones_kept.is_some_and(|kept| {
             self.checked_at.is_none_or(|checked_at| checked_at.elapsed() >= kept / 2)
         });
@@ -210,7 +210,8 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
             is_check_due = false;
         }
         if self.lost_markers.as_ref().is_some_and(|lost| !lost.is_empty()) {
-            // A search cannot read the copy beyond an unfinished transaction.
+            // Postpone the tombstone search, because it cannot read the copy beyond an unfinished
+            // transaction.
             self.is_search_due = may_lack_tombstones;
             (may_lack_tombstones, is_check_due) = (false, false);
         }
@@ -299,7 +300,8 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
     ) -> Result<Option<String>, Error> {
         let from = self.state.end;
         let are_removed = page.may_lack_markers(from);
-        // An earlier mirror may have copied a transaction that this source hides with its marker.
+        // An earlier mirror may have copied part of an aborted transaction, whose records and
+        // marker this source hides.
         let may_hide_aborts = self.lost_markers.is_none() && page.undecided_from.is_none();
         if self.state.unfinished.is_empty() {
             self.lost_markers = Some(LostMarkers::default());
@@ -348,7 +350,8 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         let mut spans = self.state.unfinished.clone();
         let unheld = page.batches.iter().take_while(|it| span(it).start < marker);
         unheld.for_each(|it| spans.follow(it));
-        // A promotion has nothing to abort in a copy that ends before the waiting transactions.
+        // End the copy before the transactions that wait for their markers, so that a promotion has
+        // nothing to abort.
         let firsts = spans.open().values().map(|span| span.first_offset);
         firsts.min().unwrap_or(marker).max(released)
     }
@@ -423,7 +426,8 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         }
         let to_failure = |error| batch::corruption_failure(&self.source.name(), &error);
         let readable = range.start.max(page.log_start)..range.end;
-        // A lost marker may take an offset below the source's log start.
+        // Keep markers below the source's log start, because the replacement of a lost marker may
+        // have such an offset.
         let (mut markers, batches) = page.batches.into_iter().partition::<Vec<_>, _>(|batch| {
             batch.is_control() && (range.start..readable.start).contains(&span(batch).start)
         });

@@ -136,8 +136,8 @@ impl Planner<'_> {
         let name = &source.name;
         let source_factor = source.replication_factor;
         let factor_max = [5, 3].into_iter().find(|factor| *factor <= self.brokers).unwrap_or(1);
-        // Kafka allows even factors. The next odd one tolerates a failure where the one below would
-        // not.
+        // Kafka allows even replication factors. Round up, because a factor of 1 instead of 2 would
+        // tolerate no failure.
         let odd_factor =
             if source_factor.is_multiple_of(2) { source_factor + 1 } else { source_factor };
         let factor = existing.map_or(odd_factor.min(factor_max), |topic| topic.replication_factor);

@@ -91,7 +91,8 @@ impl ProgressKey {
     ) -> Result<Option<Bytes>, client::Error> {
         let call = Call::get(self.path(&format!("topic_id={topic_id}"))).accept(MEDIA_TYPE);
         match source.retry(|| source.client().call(&call)).await {
-            // A new leader whose metadata lags also responds with 404.
+            // Confirm that the queue or topic is gone, because a new leader with stale metadata
+            // also responds with 404.
             Err(error @ client::Error::Refused { status: 404, .. }) => {
                 if self.exists(source, topic_id).await? { Err(error) } else { Ok(None) }
             }

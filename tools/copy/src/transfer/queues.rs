@@ -47,8 +47,8 @@ impl ClusterQueues {
         if listed.is_empty() {
             return Ok(Self::default());
         }
-        // A view names its topics, so the ids tell whether its offsets belong to a topic that was
-        // recreated.
+        // A view has only topic names, so read the ids before and after it to detect a topic that
+        // was recreated in between.
         let earlier_ids = topic_ids(remote).await?;
         let names = listed.into_iter().map(|queue| queue.name).collect();
         let (views, statuses) = describe_with_statuses(remote, names).await?;

@@ -85,7 +85,7 @@ impl RemoteCluster {
     /// failure of the bootstrap broker.
     pub async fn connect(client: &Client) -> Result<Self, Error> {
         let cluster = client.cluster().await?;
-        // A node without a cluster id has no level yet either.
+        // Skip the check for a node without a cluster id, because it has no feature level yet.
         if cluster.feature_level < FLOOR_LEVEL && !cluster.cluster_id.is_nil() {
             let message = format!(
                 "cluster {} is at feature level {}, and this version needs level {FLOOR_LEVEL}",
@@ -98,7 +98,8 @@ impl RemoteCluster {
         client.add_brokers(cluster.brokers.into_iter().map(|broker| broker.http));
         let guarded_client = client.with_probe_timeout(PROBE_TIMEOUT);
         Ok(Self {
-            // A copy follows its source, and has its own guards for the target's work.
+            // Bypass the broker's loss guards: a copy must follow its source, and has its own
+            // guards for unfinished work in the target.
             client: guarded_client.accepting_loss(),
             guarded_client,
             cluster_id: cluster.cluster_id,

@@ -84,7 +84,8 @@ pub(crate) fn names_schemas(batch: &RecordBatch) -> bool {
 /// Returns whether a topic of the target is the registry with the topic id `source`, or a copy of
 /// it up to `end`.
 pub(crate) fn has_schemas(topic: &InventoryTopic, source: Uuid, end: u64) -> bool {
-    // A copy that has other writers may have reached `end` with schemas of its own.
+    // Reject a copy that other clients may have written to, because it may have reached `end` with
+    // schemas of its own.
     let is_copy = topic.origin.as_ref().is_some_and(|origin| {
         origin.source_topic_id == source
             && matches!(origin.state, CopyState::Claimed | CopyState::Released)

@@ -95,8 +95,8 @@ impl Properties {
             })?;
         }
         setting.value = setting.value.trim_ascii().to_owned();
-        // A generated password may contain anything, so a literal value is a placeholder only as a
-        // whole.
+        // A literal value counts as a placeholder only if `${...}` encloses all of it, because a
+        // generated password may contain any text.
         let is_enclosed = setting.value.starts_with("${") && setting.value.ends_with('}');
         if has_placeholder(&setting.value) && (!is_literal || is_enclosed) {
             return Err(setting

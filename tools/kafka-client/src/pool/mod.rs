@@ -167,9 +167,10 @@ impl Pool {
                 Err(Failure::Closed) => break,
                 Err(Failure::Other(error)) => {
                     match error.kind {
-                        // Nothing was sent.
+                        // Nothing was sent, so the connection can be reused.
                         ErrorKind::Unsupported => broker.idle.lock().push(session),
-                        // If the host is gone, each of the others would cost another timeout.
+                        // Drop the idle connections too: if the host is gone, each would cost
+                        // another timeout.
                         ErrorKind::Unavailable => broker.idle.lock().clear(),
                         ErrorKind::Config | ErrorKind::Authentication | ErrorKind::Protocol => {}
                     }

@@ -61,7 +61,7 @@ impl Mechanism {
             Self::Scram(hash, login) => {
                 let exchange = scram::Exchange::new(*hash, login.clone());
                 let challenge = self.step(connection, exchange.first_message()).await?.auth_bytes;
-                // Key derivation is slow by design.
+                // Use a blocking thread, because key derivation is slow by design.
                 let proof = tokio::task::spawn_blocking(move || exchange.prove(&challenge))
                     .await
                     .map_err(|error| Error::new(ErrorKind::Unavailable, error.to_string()))??;

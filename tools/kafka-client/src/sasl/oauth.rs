@@ -56,7 +56,8 @@ impl TokenSource {
         let http = reqwest::Client::builder()
             .tls_backend_preconfigured(tls)
             .redirect(reqwest::redirect::Policy::none())
-            // This is divided among the addresses of the name, of which one may be silent.
+            // The timeout is divided among the host's addresses, so that a silent one leaves time
+            // for the others.
             .connect_timeout(crate::transport::CONNECT_TIMEOUT_MAX)
             .pool_max_idle_per_host(0)
             .build()

@@ -59,7 +59,8 @@ pub(super) async fn forward(
     loop {
         let is_held = is_held(&members.borrow_and_update(), source, id);
         if is_held && !is_looking && source == Source::Unknown {
-            // The link may be between two healthy nodes, which reconnect at once.
+            // Close a link of unknown origin instead of holding it. If it connects two healthy
+            // nodes, they reconnect at once.
             return Ok(());
         }
         tokio::select! {
