@@ -33,7 +33,7 @@ impl Simulation {
             }
         };
         let case = Case {
-            // Short enough to be typed.
+            // Keep a random seed short enough to type.
             seed: options.seed.unwrap_or_else(|| rand::rng().random_range(0..1_000_000_000)),
             minutes: options.minutes.unwrap_or(self.minutes),
             engine: options.engine.clone(),

@@ -183,7 +183,8 @@ impl Machine {
         if self.engine == EngineKind::Sled {
             copy_dir(&dir.join("entries"), &self.snapshot_dir().join("entries"));
         }
-        // The event history bypasses the simulated disk. The corruption matrix damages it.
+        // Copy the event history explicitly: it bypasses the simulated disk, and the corruption
+        // matrix damages it.
         if dir.join("events").exists() {
             fs::copy(dir.join("events"), self.snapshot_dir().join("events")).unwrap();
         }
@@ -245,7 +246,7 @@ struct CommitCycleTask {
 
 impl CommitCycleTask {
     async fn run(mut self) {
-        // The steps by their time, and by a random number among those of the same time.
+        // The pending steps, ordered by due time. A random number breaks ties.
         let mut steps: BTreeSet<(Instant, u32, CommitStep)> = BTreeSet::new();
         loop {
             for step in self.cycles.start() {

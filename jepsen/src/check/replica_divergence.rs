@@ -73,7 +73,8 @@ fn describe_difference(
             replica.terms.iter().filter(|start| log_start < start.offset && start.offset < end);
         let mut starts: Vec<TermStart> = in_range.copied().collect();
         if index.header.compacted.is_some() {
-            // A replica forgets the terms without offsets when it repacks its log.
+            // Keep only the last term at each offset, because a repack drops the terms that have no
+            // offsets.
             starts.reverse();
             starts.dedup_by_key(|start| start.offset);
             starts.reverse();

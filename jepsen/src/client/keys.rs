@@ -116,7 +116,7 @@ impl Client {
             "max.compaction.lag.ms": "5000",
             // A clock fault must not expire a tombstone, which the checker takes to be permanent.
             "delete.retention.ms": "315360000000",
-            // The harness's Kafka client leaves timestamps at zero.
+            // Use the broker's time, because the harness's Kafka client leaves timestamps at zero.
             "message.timestamp.type": "LogAppendTime",
         });
         let path = self.with_timeout(&format!("topics/{}", self.topic));

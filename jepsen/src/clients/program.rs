@@ -105,7 +105,7 @@ impl RunningClient {
     /// Stops the program's producers.
     pub(super) async fn stop_producing(&mut self) -> io::Result<()> {
         match self.stdin.write_all(b"stop\n").await {
-            // The reader reports that the program has exited.
+            // The program has exited, which the reader of its output reports.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
             result => result,
         }

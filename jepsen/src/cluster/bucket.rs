@@ -66,7 +66,7 @@ impl Bucket {
         };
         let link = Link::start(&server.to_string(), Fault::None)?;
         let url = format!("http://{}", link.address());
-        // The endpoint for S3 alone takes precedence, so an inherited one must not remain.
+        // Also set `AWS_ENDPOINT_URL_S3`, because an inherited value would take precedence.
         let variables =
             [(ENDPOINT, url.as_str()), ("AWS_ENDPOINT_URL_S3", &url), ("AWS_ALLOW_HTTP", "true")];
         let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into();

@@ -69,7 +69,7 @@ pub(super) async fn slow_majority(fault: &mut FaultInjection) -> Result<Effect, 
         let janitor = Arc::clone(&fault.cluster().janitor);
         injectors.push(Injector::attach(process, tampering, Vec::new(), output, janitor).await?);
     }
-    // A delayed call is counted when it returns.
+    // Wait one more delay, because a delayed call is counted only when it returns.
     tokio::time::sleep(fault.hold + STALLED_SYNC_DELAY).await;
     let mut effect = Effect::default();
     for injector in injectors {

@@ -175,7 +175,8 @@ impl FinalPhase {
             for id in self.reader.client.nodes() {
                 let mut copies = Vec::new();
                 if self.cluster.has_zones {
-                    // Printing the filler of the unattended scenario would take minutes.
+                    // Dump only the workload's partitions, because printing the unattended
+                    // scenario's filler would take minutes.
                     for (key, _) in view.iter().filter(|(_, it)| it.replicas.contains(&id.into())) {
                         copies.extend(self.dump(id, Some(*key)).await?);
                     }

@@ -173,7 +173,8 @@ impl BugSearch<'_> {
                 )
             }
             Self::Control(workload, trials) => {
-                // A shorter run could end while a client stalls on purpose, and prove nothing.
+                // Use the longest load of the trials, because a shorter run could end while a
+                // client stalls on purpose, and prove nothing.
                 let loads = trials.iter().filter(|it| it.workload == *workload).map(|it| it.load);
                 (*workload, 4, no_flags, Vec::new(), loads.max().unwrap_or(LOAD_SECONDS))
             }

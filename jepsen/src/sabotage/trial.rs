@@ -547,7 +547,7 @@ impl Trial {
         let matching = trials.iter().filter(|trial| trial.workload == workload);
         let mut faults: Vec<(u64, Kind, u64)> =
             matching.flat_map(|trial| trial.acts).copied().collect();
-        // An outage would make the control run tiered, unlike most of its trials.
+        // Omit bucket outages, which would make the control run tiered, unlike most of its trials.
         faults.retain(|(_, kind, _)| *kind != Kind::BucketOutage);
         faults.sort_by_key(|(at_ms, kind, _)| (*kind, *at_ms));
         faults.dedup_by_key(|(_, kind, _)| *kind);

@@ -202,7 +202,8 @@ impl Requests<'_> {
     async fn write(self, update: KeyUpdate<'_>, attempts: Attempts) {
         let request = KeyRequest::Write(update.writes());
         let id = self.recorder.begin_key_request(&request);
-        // A version never matches again, but `*` may do so when an earlier attempt arrives late.
+        // A conflict is final only for version conditions: a version never matches again, but `*`
+        // may match when an earlier attempt arrives late.
         let is_conflict_final = request.writes().iter().all(|write| write.version().is_some());
         let is_idempotent = attempts.nodes.len() > 1;
         let mut ignores_success = attempts.ignores_first;

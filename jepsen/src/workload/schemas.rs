@@ -98,7 +98,8 @@ impl ClientTask {
                     Box::pin(self.delete(other, registration)).await;
                 }
             } else if let Some(&id) = self.recorder.schema_ids().choose(&mut self.rng) {
-                // The node may be cut off or still loading, and must not deny an id even then.
+                // The node must not report a registered id as unknown, even if it is isolated or
+                // still loading.
                 Box::pin(self.look_up(node, id)).await;
             }
         }

@@ -265,7 +265,7 @@ impl ObjectStore for Connection {
         directory: &'a str,
         count_max: usize,
     ) -> StoreResult<'a, Vec<(String, u64)>> {
-        // The interface promises no order.
+        // Reverse the listing, because the interface promises no order.
         async move { Ok(self.list_all(directory).await?.into_iter().rev().take(count_max).collect()) }
             .boxed()
     }

@@ -127,7 +127,7 @@ async fn simulate(run: Run) -> Summary {
                 cluster.drill(*drill, totals.rounds).await;
                 totals.rounds += 1;
             }
-            // A drill that does not apply to this cluster takes no time.
+            // Advance the clock, because a drill that does not apply to this cluster takes no time.
             tokio::time::sleep(Duration::from_secs(1)).await;
         } else if drills.is_empty() && queue_drills.is_empty() && tier_drills.is_empty() {
             Round::random(&mut rng, totals.rounds).run(&mut cluster, &mut totals).await;

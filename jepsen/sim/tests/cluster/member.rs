@@ -200,7 +200,7 @@ impl Member {
         };
         let store = life.store.clone();
         let tier = topology.bucket.as_ref().map(|bucket| bucket.connect(&life.death));
-        // A seed must not depend on the memory of the machine.
+        // Fix the limit, so that a seed's run does not depend on the machine's memory.
         config.memory_limit_bytes = Some(1 << 30);
         config.read_memory_bytes = id.0.is_multiple_of(2).then_some(SCARCE_READ_BYTES);
         let starting = Server::start_on(config, endpoints, async { Ok(store) }, tier);

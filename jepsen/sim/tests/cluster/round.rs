@@ -99,7 +99,7 @@ impl Round {
         let is_excluded = drawn == Workload::Compacted && is_tiered();
         let drawn = if is_excluded { Workload::Transactions } else { drawn };
         let workload = selected_workload().unwrap_or(drawn);
-        // The clients of transactions, queues and schemas come on top of these.
+        // Use a lighter base load for workloads that add clients of their own.
         let has_extra_clients =
             matches!(workload, Workload::Transactions | Workload::Queues | Workload::Schemas);
         let (clients, rate) = if has_extra_clients { (4, 10) } else { (8, 40) };

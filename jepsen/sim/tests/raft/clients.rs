@@ -215,11 +215,12 @@ impl Client {
         let rewind =
             if self.rng.random_range(0..3) == 0 { self.rng.random_range(0..500) } else { 0 };
         let from = first_unread.saturating_sub(rewind);
-        // Half of the groups cover each way in which a follower learns of commits.
+        // Request prompt commits in half of the groups, to cover both ways in which a follower
+        // learns of commits.
         if group.id().get().is_multiple_of(2) {
             group.request_prompt_commits();
         }
-        // A disk may fail.
+        // Ignore a read error, because a disk may have failed.
         if let Some(Ok(page)) = killed.run_until_cancelled(ledger::read(group, from)).await {
             self.context.with_history(group.id(), |history| {
                 for (offset, value) in page {

@@ -27,7 +27,8 @@ impl Checker<'_> {
             if let Some(due_ms) = records.due_ms(record) {
                 self.check_time(*at, record, due_ms);
             }
-            // Two leaders can be off in opposite directions.
+            // Check locks only under small clock shifts. The clocks of two leaders can be off in
+            // opposite directions, which doubles the error.
             if self.clock_shift_ms < LONG_LOCK_MS / 4 {
                 self.check_locks(*at, record);
             }
@@ -139,12 +140,13 @@ impl Checker<'_> {
         let mut successors: BTreeMap<(u32, u64), (u32, u64)> = BTreeMap::new();
         for (at, record) in records.all.iter().rev() {
             let Some(key) = record.jobs.first().copied().and_then(key_of) else { continue };
-            // A record does not hold back others until it is due.
+            // Skip scheduled records, because a record does not hold back others until it is due.
             if let Some(&(delivered, offset)) = successors.get(&(at.partition, key))
                 && records.due_ms(record).is_none()
             {
                 let ends = [record.possible_from(Action::Acknowledge), records.trimmed_from(*at)];
-                // No client sees when a record runs out of deliveries.
+                // A dead record may have ended at any time, because no client sees when it runs out
+                // of deliveries.
                 let may_have_ended = ends.into_iter().flatten().any(|event| event < delivered)
                     || dead.as_ref().is_none_or(|dead| dead.contains(at));
                 let late = record.received.iter().find(|it| it.began > delivered);

@@ -201,7 +201,8 @@ impl<'a> Checker<'a> {
         let simulated_ms = simulated.max().unwrap_or(0);
         let jump = index.faults.iter().find(|(_, _, fault)| fault.name == CLOCK_JUMP.0);
         let clock_shift_ms = simulated_ms.max(jump.map_or(0, |_| CLOCK_JUMP.1));
-        // The simulation does not record when it shifted a clock.
+        // The simulation does not record when it shifted a clock, so distrust the clocks from the
+        // start.
         let clocks_agree_until =
             if simulated_ms > 0 { 0 } else { jump.map_or(u32::MAX, |(event, ..)| *event) };
         Self { index, clock_shift_ms, clocks_agree_until, findings: Findings::default() }

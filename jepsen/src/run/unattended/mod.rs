@@ -119,8 +119,8 @@ impl Outages<'_> {
             }
             self.down.extend(nodes);
             let phase = format!("without brokers {:?}", self.down);
-            // The other broker of its rack has room for only some of the first one's replicas, so
-            // the repair has to narrow the spread. Otherwise the last phase would prove nothing.
+            // Require a repair in another rack, or the last phase would prove nothing. The other
+            // broker in the rack of `first` has space for only some of its replicas.
             let is_repaired = |now: &Placement| {
                 if now.replicas_on(first) < start.replicas_on(first) && !now.narrow().is_empty() {
                     return Ok(());

@@ -113,8 +113,8 @@ impl Cluster {
         if drill == Drill::NoRoom && self.nodes().len() <= 3 {
             return;
         }
-        // Generations keep passing through the journal. A disk that loses some of its records then
-        // leaves a damaged journal, with which the node rightly refuses to start.
+        // Skip tiered clusters, which keep writing generations to the journal. A lying disk would
+        // then leave a damaged journal, with which the node rightly refuses to start.
         if drill == Drill::LyingDisk && self.topology.bucket.is_some() {
             return;
         }
@@ -381,8 +381,9 @@ impl Cluster {
         let before = self.rng.random_range(0..4);
         let after = self.rng.random_range(1..8);
         self.produce(node, topic, before).await.unwrap();
-        // A node that loses a part of its metadata log rightly refuses to start. Recent entries are
-        // durable only in the journal, whose next lap would drop them without a working sync.
+        // Sync everything first, because a node that loses part of its metadata log rightly refuses
+        // to start. Recent entries are durable only in the journal, which drops them when it wraps
+        // around without a working sync.
         let disk = &self.members[&faulty].machine.disk;
         disk.sync_filesystem(Path::new("/")).unwrap();
         disk.ignore_syncs();
@@ -397,7 +398,8 @@ impl Cluster {
             let end = process.life.store.log(group).unwrap().state().next_offset;
             assert_eq!(end.get(), u64::from(before + after + 1), "log end on node {replica}");
         }
-        // A start reads only the end of a log. A loss in a sealed segment is like bit rot.
+        // A node reads only the end of a log at startup, so only a scrub finds a loss in a sealed
+        // segment.
         self.scrub_until_intact(node, topic, "a sealed segment still lacks its records").await;
         for offset in 0..before + after {
             self.assert_intact(node, topic, offset.into()).await;

@@ -106,7 +106,8 @@ impl Cluster {
                 last: Cell::new(100),
             };
             let stall_after = Duration::from_millis(self.rng.random_range(0..duration_ms));
-            // An election can leave the outcome of the second client's own commit open.
+            // Some trials have no verdict, because an election can leave the outcome of the second
+            // client's commit unknown.
             judged += usize::from(self.stall(&register, change, result, stall_after).await.is_ok());
             self.settle().await;
         }

@@ -365,7 +365,7 @@ impl Cluster {
         }
         let stopped = self.members.get_mut(&node).unwrap().stop(&self.wires).await;
         if let Err(error) = stopped {
-            // Its disk may have failed.
+            // A failed shutdown is not an error, because the node's disk may have failed.
             self.trace.record(format_args!("{node} did not shut down cleanly: {error}"));
         }
         self.stopped.remove(&node);

@@ -43,7 +43,7 @@ impl Cluster {
     /// Returns how many bytes a node's disk can take before it is low, or `None` if it is low.
     fn headroom(&self, node: NodeId) -> Option<u64> {
         let size = self.members[&node].machine.disk.room(Path::new("/")).unwrap();
-        // The default threshold for the simulated sizes.
+        // A twentieth is the default low-disk threshold at the simulated disk sizes.
         size.free.checked_sub(size.total / 20)
     }
 

@@ -179,7 +179,7 @@ impl Cluster {
 
     async fn write_during_outage(&self, topic: &TopicName, producer: &mut Producer) {
         self.bucket().inject(BucketFault::Down, FOREVER);
-        // The first transaction and its marker.
+        // The end offset of the first transaction, including its marker.
         let end = producer.written + 1;
         producer.transact(Decision::Commit).await;
         producer.transact(Decision::Commit).await;

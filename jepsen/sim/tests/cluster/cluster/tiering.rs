@@ -85,7 +85,8 @@ impl Cluster {
             let mut partitions = Vec::new();
             for (_, broker) in self.brokers() {
                 let status = broker.tiering().local_status();
-                // A cluster cannot delete what a listing hides from it, but must report it later.
+                // The cluster cannot delete objects that a listing hid from it. It must report them
+                // later, and the test then removes them.
                 for directory in &status.unknown_topics {
                     self.bucket().remove_if_unlisted(directory);
                 }

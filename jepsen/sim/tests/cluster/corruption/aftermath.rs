@@ -91,7 +91,8 @@ impl Trial {
         self.place(vec![1, 2, 3]).await;
         let line = format!("POST {PARTITION}/records");
         self.nodes.call(&line, json!({ "records": [{ "key": "gone", "value": "first" }] })).await;
-        // The journal must still have the first segment after its compaction.
+        // Write little to a compacted topic, so that the journal still has the first segment after
+        // its compaction.
         for number in 0..if is_compacted { 4 } else { WRITES } {
             self.write(number).await;
         }
@@ -157,7 +158,8 @@ impl Trial {
         let is_removed = operation == Operation::Compaction && engine == Engine::Segment;
         self.nodes.stop(1, if is_removed { Stop::Kill } else { Stop::Clean }).await;
         if !is_removed {
-            // A replica with a large state keeps as few checkpoints, and replays the entries.
+            // Imitate a replica with a large state, which keeps this few checkpoints and replays
+            // the entries.
             let kept = usize::from(operation == Operation::Purge || self.rng.random());
             self.nodes.thin_checkpoints(1, GROUP, kept);
         }

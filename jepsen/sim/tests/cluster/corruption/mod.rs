@@ -63,7 +63,8 @@ pub fn main() -> ExitCode {
     let waiting = Mutex::new(cases.iter());
     let work = || {
         let results = std::iter::from_fn(|| waiting.lock().next()).map(|case| {
-            // A case has the same seed in every selection.
+            // Derive the seed from the case's name, so that it does not depend on which cases are
+            // selected.
             let seed = seed.wrapping_add(crc32c::crc32c(case.to_string().as_bytes()).into());
             let result = run_in_subprocess(*case, seed, &options);
             let stop = case.stop(seed).name();

@@ -324,7 +324,7 @@ impl Cluster {
         }
         let stopped = self.members.get_mut(&node).unwrap().stop(&self.env).await;
         if let Err(error) = stopped {
-            // Its disk may have failed.
+            // A failed shutdown is not an error, because the node's disk may have failed.
             self.env.trace.record(format_args!("{node} did not stop cleanly: {error}"));
         }
         self.context.nodes.lock().unwrap().remove(&node);
