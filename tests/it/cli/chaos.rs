@@ -300,7 +300,8 @@ async fn a_paused_node_does_not_survive_a_sigkill_of_chaos() {
 
 #[tokio::test]
 async fn markup_and_terminal_escapes_stay_text() {
-    // The shell joins the words, so that the command line cannot stand in for the other sources.
+    // The `''` splits each payload, so that the report's copy of the command line cannot satisfy
+    // the checks for the other sources.
     let script = concat!(
         r#"printf '</pre><script>out''put()</script>\033]0;title\007\302\233\377\n'; "#,
         r#"send '"\"><script>rec''ord()</script>\u001b[2J\u009b"'; "#,

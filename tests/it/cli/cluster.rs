@@ -276,7 +276,7 @@ fn commands_report_replica_and_leader_changes() {
     while !demo.stdout_of(&["top", "--once", "-i", "10ms"]).contains("broker 3 does not respond") {
         assert!(started.elapsed() < DEADLINE, "top does not report that broker 3 is down");
     }
-    // A broker that is merely down would not block a new topic.
+    // Drain the broker, because one that is merely down would not block a new topic.
     demo.stdout_of(&["broker", "drain", "3"]);
     let (code, stdout) =
         demo.code_and_stderr(&["topic", "create", "u", "-r", "3", "--timeout", "10s"]);

@@ -46,7 +46,7 @@ async fn the_stable_address_leaves_a_paused_node() {
     produce(&demo, "a");
     assert_eq!(control(&demo, "resume 1")["pid"], demo.nodes[0]["pid"]);
 
-    // Peers fail over at once only if the proxy of a dead node refuses them.
+    // The dead node's proxy must refuse connections, or its peers would not fail over at once.
     let killed = control(&demo, "kill --leader t-0");
     let peer = killed["peer"].as_str().unwrap();
     eventually("the peer port is closed", async || is_refused(peer).then_some(())).await;

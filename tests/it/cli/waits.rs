@@ -83,7 +83,7 @@ async fn commands_say_what_they_wait_for_as_brokers_fail() {
 
 /// Checks the commands while broker 3 is down, and then restarts it.
 async fn with_one_broker_down(cluster: &mut Cluster, server: &str) {
-    // A broker that is merely down would not block a new topic.
+    // Drain a broker, because one that is merely down would not block a new topic.
     assert_eq!(run_to_end(server, "broker drain 2").await.0, 0);
     let mut create = Running::start(server, "topic create x");
     let quiet = ["topic create q --quiet", "topic create j --format json"];

@@ -97,7 +97,8 @@ async fn lost_responses_cause_no_false_mismatch_and_no_gap_in_a_followed_key() {
     let (cluster, client, topic) = start().await;
     let address = cluster.address(0).to_string();
     let ada = client.key(&topic, "user/ada");
-    // The first attempt must not wait for the index, or its lost response could be a refusal.
+    // Build the key index first. Otherwise the first attempt would wait for it, and its lost
+    // response could be a rejection.
     assert_eq!(ada.get().await.unwrap(), None);
     let losing = Link::start(&address, Fault::CutAfter(0)).unwrap();
     let failing_over = Client::new(&[losing.address(), address.clone()], DEADLINE);

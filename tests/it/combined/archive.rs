@@ -37,7 +37,7 @@ impl World {
     /// Writes until a repack has removed a new aborted record, and reads the packs.
     pub async fn repack(&mut self) {
         self.note("repack");
-        // Records that are evicted first would never be repacked.
+        // Pause the uploads, because records that are evicted first would never be repacked.
         self.set_uploads(false).await;
         let known = self.model.log(ARCHIVE).writes.len();
         let mut aborted = None;

@@ -44,7 +44,8 @@ impl World {
             }
             stored = history.events;
         }
-        // Another observer's report may replace that of an outage.
+        // Do not require outage events to persist, because another observer's report may replace
+        // them.
         stored.retain(|it| !["broker-silent", "broker-back", "crashed"].contains(&&*it.kind));
         stored.retain(|event| is_saved(cluster, event));
         self.events = stored;
@@ -231,7 +232,7 @@ impl World {
         for at in self.model.logs.keys().copied().collect::<Vec<_>>() {
             let cleanup = self.model.log(at).cleanup;
             let bound = if cleanup.is_compacted {
-                // A record makes the compaction lag apply to the entries before it.
+                // Append a record, so that the compaction lag applies to the entries before it.
                 let batch = vec![self.writers.draft("hot", 0)];
                 self.produce_batch(at, batch).await;
                 let log = self.model.log(at);

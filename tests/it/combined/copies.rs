@@ -17,7 +17,8 @@ use std::collections::BTreeSet;
 impl World {
     /// Makes a backup, and restores it whole and up to a point in time.
     pub async fn back_up_and_restore(&mut self) {
-        // A backup need not have a transaction whose markers are still in flight.
+        // Let the cluster settle first, because a backup may omit a transaction whose markers are
+        // still in flight.
         self.check().await;
         self.note("back up");
         let location = self.restored.as_ref().unwrap().1.path().display();
@@ -109,7 +110,7 @@ impl World {
         self.fail_over_in_the_wrong_order().await;
         self.note("promote");
         let target = self.mirrored.as_ref().unwrap();
-        // The reader may have moved back between two passes, which a promotion must be told about.
+        // Pass `--later-offsets keep`, because the reader may have moved back between two passes.
         let source = self.source.address();
         target.run_ok(&format!("mirror promote --from {source} --later-offsets keep")).await;
         self.check_copy(target, Rewrite::Mirror, None).await;
@@ -190,7 +191,8 @@ impl World {
     /// Runs a command of the migration. It may report lost records only if the target's retention
     /// is ahead of the source's, and is then repeated with consent.
     async fn run_despite_expiry(&self, target: &Site, command: &str) -> CommandOutput {
-        // Log starts only grow, so this order misses no difference that the command can have seen.
+        // Read the source's log starts before the command. They only grow, so this misses no
+        // difference that the command can have seen.
         let mut source_starts = Vec::new();
         for at in self.model.logs.keys() {
             source_starts.push((*at, log_start(&self.source, *at).await));

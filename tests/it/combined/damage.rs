@@ -17,12 +17,13 @@ impl World {
         let first = self.any_node();
         let nodes = [first, (first + 1) % self.source.cluster.nodes.len()];
         self.note(format!("damage every log of the nodes at {nodes:?}"));
-        // The files depend on timing, which must not change the other choices.
+        // Use a separate generator, because the files depend on timing, which must not affect the
+        // seed's other choices.
         let mut rng = StdRng::seed_from_u64(self.rng.random());
         let cluster = &mut self.source.cluster;
         let mut flips = Vec::new();
         for (parity, node) in (0..).zip(nodes) {
-            // After a kill, the journal would restore recent entries.
+            // Stop cleanly, because after a kill the journal would restore the recent entries.
             cluster.terminate(node).await;
             for log in RealDisk.list(&cluster.nodes[node].data.join("segments")).unwrap() {
                 let segments = files::segments(&RealDisk, &log);

@@ -69,7 +69,8 @@ impl World {
         let target = Site::start(1, &[]).await;
         let schemas = if self.has(Feature::Schemas) { "--without-schemas" } else { "" };
         let location = self.tier.path().display();
-        // The location may lack the moment of the last commits, and must not go back.
+        // Accept split transactions, because the location may lack the moment of the last commits,
+        // and the restore must not go back to an earlier one.
         let restore = format!("backup restore {location} --snapshot {id} {schemas}");
         target.run_ok(&format!("{restore} --accept-loss transactions")).await;
         for at in &tiered {

@@ -17,7 +17,8 @@ const RETENTION_AGE: Duration = Duration::from_secs(15);
 impl World {
     pub async fn create(&mut self, topic: &'static str) {
         let is_compacted = topic == "table" && self.has(Feature::Compaction);
-        // Retention may remove records before they are repacked, and seed 0 has to meet packs.
+        // Only some seeds give `table` retention, which may remove records before they are
+        // repacked. Seed 0 must exercise packs.
         let has_retention = topic == "events" || (topic == "table" && self.seed() % 4 == 1);
         let cleanup = Cleanup {
             is_compacted,
@@ -57,7 +58,7 @@ impl World {
             self.model.logs.insert((topic, partition), Log { cleanup, ..Log::default() });
         }
         if is_compacted {
-            // A key that is never replaced holds the log start back.
+            // Write a key that is never replaced, so that compaction cannot advance the log start.
             let batch = vec![self.writers.draft("static", 0)];
             self.produce_batch((topic, 0), batch).await;
         }
@@ -224,7 +225,8 @@ impl World {
             if is_graceful { cluster.terminate(*node).await } else { cluster.kill(*node) }
         }
         for node in nodes {
-            // The cluster thus spends most of its time with nodes of different names and sizes.
+            // Toggle these only in single-node restarts, so that the cluster mostly runs with mixed
+            // listener names and core counts.
             cluster.nodes[*node].renames_listener ^= nodes.len() == 1;
             cluster.nodes[*node].has_many_cores ^= nodes.len() == 1;
             cluster.start_node(*node);

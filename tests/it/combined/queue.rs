@@ -107,7 +107,7 @@ impl World {
     }
 
     pub async fn redrive(&mut self) {
-        // A job is dead once its letter is written, which this check waits for.
+        // A job is dead only once its dead letter is written, so wait for that with this check.
         self.check_queue().await;
         self.note("redrive");
         self.call(&format!("POST queues/{QUEUE}/redrive"), Value::Null).await;
@@ -124,7 +124,8 @@ impl World {
     }
 
     pub async fn reset_queue(&mut self) {
-        // A reset discards the jobs that still await their letters.
+        // Wait for the dead letters first, because a reset discards the jobs that still await
+        // theirs.
         self.check_queue().await;
         self.note("reset the queue");
         self.call(
@@ -287,7 +288,7 @@ impl World {
             Ok(())
         })
         .await;
-        // No count is complete behind an open transaction.
+        // The counts are incomplete while a transaction is open.
         if !self.model.has_open_transaction() {
             agree("the impact of deleting the queue", async || self.compare_impact().await).await;
         }
@@ -307,7 +308,8 @@ impl World {
                 topic["partitions"][at.1]["log_start_offset"].as_u64().ok_or("no leader")?;
             for (name, expected) in expected_counts(log, start) {
                 if ["ready", "delayed", "locked"].contains(&name) {
-                    // A lock outlasts its record.
+                    // Locked jobs add nothing to the minimum, because a lock can outlast its
+                    // record.
                     least += if name == "locked" { 0 } else { *expected.start() };
                     most += *expected.end();
                 }

@@ -126,8 +126,8 @@ impl World {
         let (topic, partition) = at;
         let key = self.writers.tick().to_string();
         let mut records: Vec<Value> = batch.iter().map(as_json).collect();
-        // A request to the topic claims its key, often in another partition than that of its
-        // records.
+        // Also use the topic's route, which claims the idempotency key in a partition that often
+        // differs from that of the records.
         let line = if records.len().is_multiple_of(2) {
             for record in &mut records {
                 record["partition"] = partition.into();

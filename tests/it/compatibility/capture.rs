@@ -93,7 +93,8 @@ async fn write_data(release: &str, binary: Binary, layout: Layout, level: Option
         contents::force_checkpoints(&deployment).await;
     }
     if has_level_five {
-        // A node prunes the aborts of repacked records once a minute, counted from its start.
+        // Restart to reset the timer: a node prunes the aborts of repacked records once a minute,
+        // counted from its start.
         deployment.stop().await;
         deployment.start().await;
         level_five::repack_transactions(&deployment).await;

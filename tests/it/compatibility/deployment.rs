@@ -92,8 +92,8 @@ pub struct Deployment {
 impl Deployment {
     /// Chooses addresses and data directories, and starts nothing.
     pub fn prepare(binary: Binary, Layout { engine, nodes }: Layout) -> Self {
-        // Small segments give checkpoints. Large ones give a journal that is not reused during a
-        // capture.
+        // Small segments produce checkpoints. Large ones keep the journal from being reused during
+        // a capture.
         let segment_bytes = if nodes == 1 { 64 << 10 } else { 4 << 20 };
         let options = Options { nodes, engine, flags: Vec::new() }
             .with_flag("--segment-bytes", segment_bytes)

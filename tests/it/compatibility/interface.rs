@@ -167,13 +167,13 @@ async fn runtime_interface(binary: &Binary) -> Interface {
     node.run_json("topic create t").await;
     append(&node, "t/records", json!([{ "key": "k", "value": "v", "headers": { "h": "x" } }]))
         .await;
-    // A release without transactions refuses this one.
+    // Ignore the status, because a release without transactions rejects this request.
     let transaction = json!({ "records": [{ "topic": "t", "value": "v" }] });
     node.request(Method::POST, "/v1/transactions").json(&transaction).send().await.unwrap();
     let mut interface = Interface::new();
     for line in OUTPUTS {
         let output = node.run(&line.split(' ').collect::<Vec<_>>()).await;
-        // A release does not have the commands that came later.
+        // Skip commands that this release does not have yet.
         if let Some(Ok(value)) =
             serde_json::Deserializer::from_slice(&output.stdout).into_iter().next()
         {
@@ -194,8 +194,8 @@ async fn runtime_interface(binary: &Binary) -> Interface {
 async fn metrics(node: &Deployment, interface: &mut Interface) {
     let scrape =
         async |path| node.request(Method::GET, path).send().await.unwrap().text().await.unwrap();
-    // These two appear after the node's first periodic checks. Releases with a Kafka listener have
-    // them.
+    // Wait for two metrics that appear only after the node's first periodic checks. Only releases
+    // with a Kafka listener have them.
     let exposition = eventually("every metric is reported", async || {
         let text = scrape("/metrics").await;
         let periodic = ["\nottla_cluster_healthy ", "\nottla_group_lag_records{"];

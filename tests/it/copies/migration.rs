@@ -204,7 +204,8 @@ async fn a_dry_run_names_the_missing_permissions_and_no_password() {
     }
     assert_eq!(target.partition("t", 0).await.records[0]["value"], "one");
 
-    // Without Describe on the cluster, only a user who sees any name can vouch for all of it.
+    // Without Describe on the cluster, the checks pass only for a user who may describe every topic
+    // and group.
     let checks = ["mirror verify", "mirror promote"].map(|it| mirror.replacen("mirror", it, 1));
     allow("describe", "topic", "*").await;
     for check in &checks {

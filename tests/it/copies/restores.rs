@@ -177,7 +177,7 @@ async fn a_restore_advances_only_the_groups_and_queues_that_nobody_has_rewound()
         assert_eq!(positions().await, [offset; 2]);
     }
 
-    // That is the position in the first backup, which the target has left behind.
+    // Offset 1 is the position in the first backup, which the target has since moved past.
     target.commit("g", "t", 0, 1).await;
     target.run_ok("queue reset q --to 1 --execute --yes").await;
     for is_newer in [false, true] {

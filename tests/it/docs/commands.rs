@@ -285,7 +285,7 @@ async fn the_scaling_and_recovery_examples_work() {
     let mut extract = |pattern| moves.extract_if(.., |it| it.contains(pattern)).collect::<Vec<_>>();
     let metadata = extract("recover metadata");
     let partitions = extract("recover");
-    // This one needs lost records, and has a test of its own.
+    // Skip `topic discard`, which needs lost records and has a test of its own.
     extract("topic discard");
 
     assert!(run(&moves).contains("the preferred leader of orders-0"));
@@ -355,7 +355,7 @@ fn the_node_state_examples_work() {
     let data = Demo::start().stop();
     let dir = data.path().join("node-1");
     let mut commands = script(&["docs/operate/node-state.md"]);
-    // The scaling examples replace a broker.
+    // Skip `broker replace`, which the scaling examples cover.
     commands.retain(|it| !it.contains("broker replace"));
     let setup =
         "id=$(ottla inspect --data /var/lib/ottla | sed -n 's/.* cluster \\(.*\\),.*/\\1/p')";

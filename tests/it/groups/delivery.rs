@@ -100,7 +100,7 @@ async fn a_deletion_takes_effect_even_if_its_response_is_lost() {
     let groups = cluster.broker((coordinator(&cluster, 0, "g").await + 1) % 3).groups();
     groups.describe(&group("g")).await.unwrap();
 
-    // The header of a message has its kind and then its group.
+    // A message's header has its kind, followed by its Raft group.
     let id = cluster.broker(0).cluster().metadata().coordinator_of("g").unwrap().1.group;
     late.lose_response(&[&[DELETE_GROUP_KIND][..], &id.get().to_le_bytes()].concat());
     groups.delete(&group("g"), deadline()).await.unwrap();

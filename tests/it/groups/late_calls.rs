@@ -20,7 +20,7 @@ async fn assert_not_undone_by(kind: u8, line: &str, body: Value) {
     let [leader, follower] = [id - 1, id % 3].map(|node| cluster.client(node));
     follower.call(OFFSETS, &at(2)).await;
 
-    // The header of a message has its kind and then its group.
+    // A message's header has its kind, followed by its Raft group.
     let image = cluster.broker(0).cluster().metadata();
     let group = image.coordinator_of("g").unwrap().1.group;
     late.hold(&[&[kind][..], &group.get().to_le_bytes()].concat());

@@ -47,7 +47,7 @@ async fn a_confirmation_covers_neither_another_reader_nor_a_recreated_topic() {
     site.commit("late", "t", 0, 9).await;
     assert_refused(&site, &first, Value::Null, "group late would miss 1 unread record").await;
 
-    // Counts change all the time, so more losses of the same readers are covered.
+    // Counts change all the time, so a confirmation also covers larger losses for the same readers.
     let second = confirming(DELETE, &dry_run(&site, DELETE, Value::Null).await);
     site.produce("t", 0, "k=more").await;
     site.call(&second, Value::Null).await;
@@ -57,7 +57,7 @@ async fn a_confirmation_covers_neither_another_reader_nor_a_recreated_topic() {
     assert_refused(&site, &second, Value::Null, "recreated").await;
     assert_eq!(site.partition("t", 0).await.records.len(), 1);
 
-    // Nobody reads the new topic, so only a person is asked.
+    // The new topic has no readers, so the loss is listed but needs no acceptance.
     let impact = dry_run(&site, DELETE, Value::Null).await;
     assert_eq!(losses(&impact), json!([["records", null, 1]]));
     assert_eq!(impact["needs_acceptance"], false);

@@ -56,7 +56,8 @@ async fn no_change_destroys_unfinished_work_without_consent() {
     assert_eq!(site.topic("t").await, before);
     assert_eq!(site.get("/v1/queues/q").await["counts"]["ready"], 7);
 
-    // What every reader has finished needs no acceptance, and neither does keeping more.
+    // Neither trimming records that every reader has finished nor raising the retention needs
+    // acceptance.
     site.call("POST /v1/topics/t/partitions/0/trim", json!({ "offset": 3 })).await;
     site.run_ok("topic alter t -c retention.ms=-1").await;
     site.run_ok("topic trim t -p 0 --before 5 --yes").await;
@@ -188,7 +189,7 @@ async fn a_count_that_failed_is_null_and_refuses_the_change() {
         let loss = listed.iter().find(|loss| loss["kind"] == kind).expect(kind);
         assert!(loss["count"].is_null() && loss["is_exact"] == false, "{loss}");
     }
-    // A setting that keeps more needs no count.
+    // Raising the retention loses nothing, so it succeeds without a count.
     site.call("PATCH /v1/topics/t/config", json!({ "retention.ms": "-1" })).await;
 }
 
@@ -325,7 +326,7 @@ async fn no_removal_splits_an_open_transaction_without_consent() {
     assert_refused(&site, TRIM, all.clone(), reason).await;
     site.run_failing("topic trim t -p 0 --before 3", 2, reason).await;
 
-    // The records before the transaction are not its work.
+    // Trimming only the records before the open transaction needs no acceptance.
     assert_eq!(site.call(TRIM, json!({ "offset": 2 })).await["log_start_offset"], 2);
     let impact = dry_run(&site, TRIM, all.clone()).await;
     assert_eq!(site.call(&confirming(TRIM, &impact), all).await["log_start_offset"], 3);

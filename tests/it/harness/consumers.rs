@@ -397,7 +397,8 @@ impl MemberTask {
             for partition in assigned {
                 let from = match positions.get(&partition) {
                     Some(from) => *from,
-                    // The member may have received it in a generation after `epoch`.
+                    // Do not start a new partition yet, because it may have been assigned in a
+                    // generation after `epoch`.
                     None if !is_acknowledged => continue,
                     None => match self.start_offset(partition).await {
                         Some(start) => start,

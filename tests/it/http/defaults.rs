@@ -87,7 +87,7 @@ async fn a_group_is_told_once_about_records_that_were_removed_before_it_read_the
     assert!(error["message"].as_str().unwrap().contains("offsets 1 to 2 of t-0"), "{error}");
     assert_eq!(poll(&client, &mut next).await, [3]);
 
-    // A program that has exited at the error continues too.
+    // A program that exits at the error and joins again also continues after the gap.
     client.call(&format!("DELETE {MEMBER}"), &Value::Null).await;
     let mut next = join(&client, json!({})).await;
     assert_eq!(poll(&client, &mut next).await, [3]);

@@ -179,7 +179,8 @@ async fn a_key_is_found_in_any_partition_and_refused_in_two() {
         assert_eq!(outcome(request).await.0, 40911);
     }
     assert_eq!(get(&client, &format!("a?partition={home}")).await.0, "stray");
-    // A plain tombstone may be meant for the value in the other partition.
+    // A plain tombstone does not resolve the split, because it may be meant for the value in the
+    // other partition.
     let delete = || client.request(Method::DELETE, &format!("{KEYS}/a?partition={home}"));
     for (request, expected) in
         [(delete(), 40911), (delete().header("record-header-ottla-stray", "true"), 200)]
@@ -323,7 +324,7 @@ async fn concurrent_writers_conflict_only_on_their_own_keys() {
     let histories = join_all(accounts.map(|key| history(&client, key, ""))).await;
     assert!(histories.concat().len() > accounts.len(), "no transfer has succeeded");
 
-    // A failover finds an index on every replica.
+    // Followers keep an index too, so that a new leader has one after a failover.
     eventually("the followers keep an index", async || {
         let indexes = |node| Some(cluster.data_dir(node).join("keys").read_dir().ok()?.count());
         (0..3).all(|node| indexes(node) == Some(2)).then_some(())

@@ -237,7 +237,7 @@ fn every_header_that_a_handler_names_is_in_the_openapi_spec() {
     let header = header.unwrap();
     let mut files = Vec::new();
     collect_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("server/http/src"), &mut files);
-    // These concern browsers, not the API.
+    // Skip CORS and the console, whose headers concern browsers and not the API.
     files.retain(|file| !file.ends_with("cors.rs") && !file.iter().any(|it| it == "console"));
     for file in files {
         let text = std::fs::read_to_string(&file).unwrap();

@@ -207,7 +207,8 @@ async fn a_session_needs_its_connection_its_next_epoch_and_its_kind_of_topic_nam
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_beyond_the_memory_limit_fetches_without_a_session() {
     let (cluster, http) = start_one_node("t", 1).await;
-    // A session is charged for the name with each partition.
+    // A session is charged for the topic's name once per partition, so a long name exceeds the
+    // limit.
     let partitions = (0..5000).map(|partition| Partition { partition, ..Default::default() });
     let mut request = Request { session_epoch: 0, ..fetch_request(0, 0) };
     request.topics.push(Topic {

@@ -85,8 +85,8 @@ impl KeyedProducer {
 async fn batches_that_share_rounds_and_waves_keep_the_order_of_their_requests() {
     let cluster = Cluster::start_with(3, stable_leaders).await;
     let mut producer = KeyedProducer::start(&cluster, 36).await;
-    // On a loaded machine, slow round trips widen the replication window, and then a leader holds
-    // no batch by itself.
+    // Force pacing, because on a loaded machine slow round trips widen the replication window, and
+    // the leader then holds no batch back.
     cluster.broker(0).force_pacing();
     let paced = async || {
         metric_value(&cluster.client(0).metrics().await, "ottla_raft_proposals_paced_total")

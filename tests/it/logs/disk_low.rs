@@ -30,7 +30,8 @@ async fn a_runaway_topic_is_rejected_alone_until_space_is_freed() {
     let worker = Worker(cluster.http(0));
     worker.create(json!({"dead_letter_topic": "dead"})).await;
 
-    // The topic of the dead letters runs away, so that they are shown to be exempt.
+    // Fill the dead-letter topic until producers are rejected, to show that dead letters are
+    // exempt.
     let value = "z".repeat(VALUE_BYTES);
     let mut count = 0;
     let error = loop {
@@ -69,7 +70,7 @@ async fn a_followers_low_disk_starts_retention_within_the_active_segment() {
     site.cluster.create_topic("t", 1, json!({"retention.bytes": limit.to_string()})).await;
     site.run_ok("partition move t-0 --to 1,2,3 --wait").await;
 
-    // The check after a node's start could explain the first trim, but not the second.
+    // Wait for two trims, because the check at a node's startup could explain the first.
     let record = [json!({"value": "z".repeat(VALUE_BYTES)})];
     let mut start = 0;
     for _ in 0..2 {

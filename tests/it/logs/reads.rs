@@ -181,7 +181,8 @@ async fn count_readers(cluster: &mut Cluster) -> [Value; 6] {
     })
     .await;
     let http = cluster.http(0);
-    // No partition reaches its end. After one that has, a poll reads several at once on a guess.
+    // Stop before any partition reaches its end, because a poll then reads several partitions
+    // speculatively.
     let pages = async |path: &str| {
         let mut records = 0;
         while records < 24 {
@@ -227,7 +228,7 @@ async fn lag_is_measured_with_one_read_of_the_oldest_batch() {
     for _ in 0..5 {
         http.wait_for_metrics(&[r#"ottla_group_lag_records{group="g",topic="t"} 2"#]).await;
     }
-    // Only the checksum of the whole batch covers its timestamp.
+    // The batch may be read once, because only its whole checksum covers the timestamp.
     let read = bytes_read(&cluster) - before;
     assert!(read < 2 * value.len() as u64, "{read} bytes");
 }
@@ -281,7 +282,8 @@ async fn every_reader_and_partition_advances_with_memory_for_one_batch() {
     let cluster = Cluster::start(uncached(1).with_flag("--read-memory-bytes", 1)).await;
     fill(&cluster, "t", 20, 40_000).await;
     let is_done = |positions: &[i64]| {
-        // In the order of the request, each partition would wait for the end of the previous one.
+        // Partitions must take turns. If they were served in request order, each would wait for the
+        // end of the previous one.
         assert!(positions[2] < 20 || positions[3..].iter().any(|it| *it > 0), "{positions:?}");
         all_at(20)(positions)
     };

@@ -68,7 +68,7 @@ async fn dead_letters_in_bulk_share_the_updates_of_their_queue() {
         worker.settle("reject", records).await;
     }
     worker.wait_for_counts(json!({"dead_total": LETTERS, "dying": 0})).await;
-    // Each letter has a claim and a batch.
+    // Each dead letter takes two log entries: a claim and a batch.
     let entries = entries_written(&worker).await - before;
     assert!(entries <= 2 * LETTERS + SHARED_ENTRIES_MAX, "{entries} entries");
     cluster.stop().await;
@@ -83,7 +83,8 @@ async fn dead_letters_in_bulk_reach_the_partition_of_their_key_once_and_in_order
     worker.create(json!({"dead_letter_topic": "spread", "order_by_key": false})).await;
     let record = |n: usize| json!({"key": format!("k{}", n % 10), "value": n.to_string()});
     let records = json!({"records": (0..LETTERS).map(record).collect::<Vec<_>>()});
-    // The records themselves show where their letters belong.
+    // Also produce the records to `spread`, to learn the partition in which each dead letter
+    // belongs.
     for topic in ["t", "spread"] {
         worker.call(&format!("POST topics/{topic}/records"), records.clone()).await;
     }

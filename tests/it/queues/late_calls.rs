@@ -32,7 +32,7 @@ impl Scene {
         let [leader, follower] = [id - 1, id % 3].map(|node| Worker(cluster.client(node)));
         assert_eq!(follower.try_settle("ack", &dead, json!({})).await, json!(["lock_lost"]));
 
-        // The header of a message has its kind and then its group.
+        // A message's header has its kind, followed by its Raft group.
         let receipt: DeliveryReceipt = dead[0]["receipt"].as_str().unwrap().parse().unwrap();
         late.hold(&[&[SETTLE_KIND][..], &receipt.group.get().to_le_bytes()].concat());
         Self { cluster, late, leader, follower, dead }

@@ -72,7 +72,8 @@ async fn a_restore_to_a_point_in_time_has_the_schemas_of_backdated_records() {
     source.run_ok(&format!("backup restore {path} --topic t --as again")).await;
     target.run_ok(&format!("backup restore {path} --until 2021-01-01T00:00:00Z")).await;
     assert_eq!(decoded_records(&target, "t").await, decoded_records(&source, "t").await[..1]);
-    // A change without a new id does not use up the skip.
+    // A registration that reuses an id does not use up the skip, so the next new id still skips
+    // ahead.
     assert_eq!(register(&target, "other", ORDER).await, 1);
     assert_ids_skip(&target, 1).await;
     source.run_ok(&format!("backup restore {path} --topic _schemas --as earlier")).await;

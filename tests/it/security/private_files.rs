@@ -52,7 +52,7 @@ fn files_open_to(classes: u32, path: &Path) -> Vec<PathBuf> {
             .flat_map(|entry| files_open_to(classes, &entry.unwrap().path()))
             .collect(),
         Ok(it) if it.mode() & classes != 0 => vec![path.to_owned()],
-        // A running node deletes files.
+        // Ignore errors, because a running node may delete files during the walk.
         Ok(_) | Err(_) => Vec::new(),
     }
 }
@@ -153,7 +153,7 @@ async fn a_node_and_its_backups_are_private_in_directories_that_are_not(engine: 
     inspect.env("TMPDIR", machine.path("data"));
     expect_success(&["inspect"], output_of(inspect).await);
 
-    // The kubelet does this for an `fsGroup`.
+    // Grant the group access, as the kubelet does for an `fsGroup`.
     shell(machine.dir.path(), "rmdir data/lost+found; chmod -R g+rwX data");
     machine.start_node().await;
     assert_eq!(machine.remedies().await, [""; 0]);
@@ -205,7 +205,7 @@ fn dev_creates_private_directories_whose_parents_others_can_enter() {
         let ready = BufReader::new(dev.stdout.as_mut().unwrap()).lines().next().unwrap().unwrap();
         let ready: Value = serde_json::from_str(&ready).unwrap();
         assert_eq!(mode(dir.path().join(ready["data"].as_str().unwrap())), 0o700);
-        // This closes its standard input.
+        // `wait` closes standard input, which stops the node.
         assert!(dev.wait().unwrap().success());
     }
     assert_eq!(mode(dir.path().join("parent")), 0o755);

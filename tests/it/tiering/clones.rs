@@ -86,7 +86,7 @@ async fn a_clone_of_a_stopped_cluster_leaves_the_location_to_it() {
     let objects = tiered.objects();
     start(&mut clone).await;
     clone.wait_for_health("reasons", "may be a clone").await;
-    // A restart must not make the new place the usual one.
+    // The node must still suspect a clone after a restart.
     clone.cluster.kill(0);
     start(&mut clone).await;
     clone.wait_for_health("reasons", "may be a clone").await;
@@ -198,7 +198,7 @@ async fn a_snapshot_undoes_a_deletion_but_repeats_no_ids() {
     let id = tiered.site.cluster_id().await;
     let topic = tiered.site.topic("t").await.unwrap().id;
     tiered.site.cluster.kill(0);
-    // A real deletion would race with the sweep.
+    // Write the deletion mark directly, because a real deletion would race with the sweep.
     let mark = tiered.location.join(format!("{id}/{topic}/deleted"));
     std::fs::write(&mark, "This topic was deleted.\n").unwrap();
 

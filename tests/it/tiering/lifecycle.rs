@@ -66,7 +66,8 @@ async fn a_sweep_removes_only_the_garbage_of_its_own_cluster() {
     .await;
     assert!(foreign.exists());
     assert_eq!(tiered.site.offsets_of_t().await, [0, 1, 2]);
-    // A sweep also looks for objects that are usually absent.
+    // A sweep also looks for objects that are usually absent, which must not count as failed
+    // requests.
     assert_eq!(tiered.site.get("/v1/tiering").await["nodes"][0]["failed_requests"], 0);
 }
 

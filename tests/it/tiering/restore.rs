@@ -145,7 +145,8 @@ async fn a_restore_names_its_gaps_and_ends_before_an_incomplete_transaction() {
     let site = &tiered.site;
     site.run_ok(&format!("topic create t -p 1 {ONE_OBJECT_EACH}")).await;
     site.fill_objects(5).await;
-    // The first transaction commits, but the second one keeps its end local.
+    // The first transaction commits, but the open second one keeps its last record from being
+    // uploaded.
     let mut first = site.transactional_producer("first").await;
     let mut second = site.transactional_producer("second").await;
     first.produce("t", 0, &["uploaded"]).await;

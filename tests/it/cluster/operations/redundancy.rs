@@ -21,7 +21,7 @@ async fn wait_for_warnings(cluster: &Cluster, expected: &[&str]) {
     eventually(&format!("health warns {expected:?}"), async || {
         let health = cluster.get(0, "/v1/cluster/health").await?;
         let all = health["warnings"].as_array()?.iter().filter_map(Value::as_str);
-        // The machine's disk may be low, too.
+        // Ignore other warnings, because the test machine's disk may be low.
         let warnings: Vec<&str> = all.filter(|warning| warning.contains("only one")).collect();
         (health["healthy"] == true && warnings == expected).then_some(())
     })
@@ -86,7 +86,8 @@ async fn only_a_replication_factor_that_nobody_chose_grows_with_the_cluster() {
     cluster.join();
     wait_for_three_replicas(&cluster, "default").await;
 
-    // The same plan would have moved the other topics.
+    // The other topics would have been part of the same plan, so they must still have one replica
+    // once its moves end.
     cluster.wait_until_healthy().await;
     wait_for_moves(&cluster, 0).await;
     for topic in ["chosen", "altered"] {

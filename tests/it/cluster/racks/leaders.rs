@@ -22,7 +22,8 @@ async fn leaders_stay_in_the_preferred_rack_while_it_has_a_replica() {
         run_on_leader(&cluster, &format!("topic alter {topic} --set leader.rack=b")).await;
         wait_for_leader(&cluster, topic, 2).await;
     }
-    // Broker 1 is the first replica, but no leadership is due to return to it.
+    // Broker 1 is the first replica, but is outside `leader.rack`, so the command must not wait for
+    // it to lead.
     run_on_leader(&cluster, "broker undrain 1 --wait").await;
     assert_fails(&cluster, "partition move-leader t-0 --to 3", "leader.rack").await;
 

@@ -104,7 +104,7 @@ async fn rejected_nodes_never_bootstrap_a_second_cluster() {
     .await;
     assert!(!cluster.log_text(2).contains("A wiped or new disk needs"));
 
-    // Neither the survivor's absence nor their removal lets them start.
+    // The rejected nodes cannot start while the survivor is down, nor after it has removed them.
     cluster.terminate(2).await;
     assert_rejected(&mut cluster).await;
     assert_refused(&cluster, &recover_metadata(&cluster, 0, "--lost 2,3"), "never joined").await;

@@ -28,6 +28,6 @@ async fn producers_see_a_killed_broker_for_a_grace_period() {
         })
         .await;
     }
-    // A slow machine only lengthens this time.
+    // This lower bound is safe on a slow machine, which only lengthens the time.
     assert!(before_kill.elapsed() >= GRACE);
 }

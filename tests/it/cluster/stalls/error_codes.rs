@@ -142,7 +142,7 @@ async fn a_coordinator_without_a_quorum_returns_only_codes_that_clients_retry() 
     ] {
         assert!(unavailable.contains(&code), "{api}: {code}");
     }
-    // The coordinator may serve these from its memory.
+    // These requests may also succeed, because the coordinator can serve them from memory.
     for (api, code) in [
         ("ConsumerGroupHeartbeat", heartbeat_response.error_code),
         ("OffsetFetch", fetched.error_code),

@@ -90,7 +90,8 @@ impl DamagedCluster {
         for &node in nodes {
             deployment.cluster.start_node_with(node, deployment.server_command(node));
         }
-        // The cluster is below the lowest level that serves, and waits for an absent broker.
+        // Finalize explicitly: the cluster's feature level is too low to serve, and it would wait
+        // for the absent broker.
         if nodes.len() < deployment.cluster.nodes.len() {
             let finalize = "POST /v1/cluster/finalize";
             let node = deployment.cluster.http(nodes[0]);
@@ -265,7 +266,8 @@ async fn write_damaged_cluster(engine: &'static str) {
         let view = eventually("the preferred leader leads again", async || {
             Some(describe(&deployment, topic).await).filter(|it| it["leader"] == DAMAGED + 1)
         });
-        // The purge races with the index of the packs.
+        // The loss depends on a race between the purge and the index of the packs, so a capture can
+        // miss it.
         assert_eq!(view.await["log_start_offset"], table_end, "{topic} survived; capture again");
         assert_eq!(read_keys(&deployment, topic).await, []);
     }
@@ -343,9 +345,10 @@ async fn fill_queue(deployment: &Deployment) -> Vec<u64> {
     append_records(deployment, JOBS, FILLER_JOBS).await;
     let queue = json!({ "topics": [JOBS], "lock_ms": 3_600_000, "locks_max": JOBS_END });
     deployment.call(Method::PUT, QUEUE, &queue).await;
-    // An unread job would keep the replica from purging.
+    // Receive all jobs, because an unread one would keep the replica from purging.
     let jobs = receive_jobs(deployment, JOBS_END.try_into().unwrap()).await;
-    // Adjacent jobs would share one range in a command, which would then be too small.
+    // Leave every second job open. Adjacent jobs would share one range, which would make the
+    // command too small.
     let (open, finished): (Vec<_>, Vec<_>) =
         jobs.into_iter().partition(|job| job["offset"].as_u64().unwrap().is_multiple_of(2));
     let settle = async |action: &str, jobs: &[Value]| {
@@ -362,7 +365,7 @@ async fn fill_queue(deployment: &Deployment) -> Vec<u64> {
         stored_log(deployment, 0, JOBS).await?.has_packs.then_some(())
     })
     .await;
-    // A lock would end as the fixture ages.
+    // Release the jobs, because their locks would expire as the fixture ages.
     settle("release", &open).await;
     offsets_of(&open)
 }

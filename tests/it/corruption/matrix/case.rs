@@ -175,7 +175,7 @@ impl Case {
             File::Sealed | File::Active | File::Journal => engine == Engine::Segment,
             File::Index => engine == Engine::Segment && subject.is_topic(),
             File::StateDatabase | File::StateRows => true,
-            // The remedy is a replacement, which needs a quorum.
+            // Damage only one node, because the remedy is to replace it, which needs a quorum.
             File::StateDirectory => harm == Harm::Missing && spread == Spread::One,
             File::Events => {
                 (engine, subject, spread) == (Engine::Segment, Subject::Plain, Spread::AllSame)

@@ -93,7 +93,8 @@ pub async fn inflict(
     }
     let mut copies: BTreeMap<u64, Vec<Frame>> = BTreeMap::new();
     for (rank, (node, segments)) in nodes.iter().zip(&logs).enumerate() {
-        // All nodes draw the same place, and shift it by their rank if the places differ.
+        // All nodes draw the same position. If the case needs different positions, each node shifts
+        // it by its rank.
         let rng = &mut StdRng::seed_from_u64(seed);
         let differs =
             case.spread == Spread::AllDifferent || (case.spread == Spread::Two && rng.random());

@@ -73,7 +73,7 @@ impl Operator {
         let is_broken = |node: u64| advice.contains(&format!(" on node {node}: "));
         let may_lose_coordinator = matches!(self.loss, Loss::Coordinator | Loss::AnyLog);
         let offset = number_after(advice, "ottla topic discard t -p 0 --offset ");
-        // The message about an object has no command.
+        // The message about a tiered object suggests no command, so take the offset from its text.
         let offset =
             offset.or_else(|| number_after(advice, "tiered storage: cannot read offsets "));
         if advice.contains("ottla recover metadata") && self.may_lose_metadata() {
@@ -87,7 +87,8 @@ impl Operator {
         {
             let log = if advice.contains("t-0 on node") { "t-0" } else { "coordinator 0" };
             let id = &self.cluster_id;
-            // The model still fails the case if an offset is in fact reused.
+            // Passing `reuse_offsets` hides nothing, because the model still fails the case if an
+            // offset is reused.
             let body = json!({
                 "cluster_id": id, "lost": [], "partition": log, "from": survivor,
                 "reuse_offsets": true,
@@ -97,7 +98,7 @@ impl Operator {
         } else if advice.contains("ottla recover tier") && self.loss == Loss::AnyLog {
             self.recover_tier(stage).await;
         } else if advice.contains("replaced by other entries") && self.loss != Loss::Nothing {
-            // The manual clears this report with a restart.
+            // Restart the node, as the manual advises for this report.
             for node in stage.nodes().into_iter().filter(|node| is_broken(*node)) {
                 stage.stop(node, Stop::Clean).await;
                 stage.start(&[node]).await;
@@ -177,7 +178,7 @@ impl Operator {
         let mut body =
             json!({ "lost": [], "cluster_id": self.cluster_id, "recreate_coordinators": true });
         let mut report = stage.try_call("POST /v1/cluster/recovery", &body).await?;
-        // A coordinator that still has a leader is emptied only by name.
+        // A coordinator that still has a leader is emptied only if the request names it.
         if let Some(reason) = report["blocked"][0].as_str()
             && let Some((name, _)) = reason.split_once(": it still serves its groups")
         {

@@ -25,7 +25,7 @@ async fn empty_groups_are_evicted_to_admit_new_ones() {
     };
     stream::iter(0..Capacity::LARGE.groups + 100).for_each_concurrent(50, &join_and_leave).await;
 
-    // Classic groups are stored later, by `SyncGroup`. One of these finds the coordinator full
+    // A classic group is stored only at `SyncGroup`. One of these groups finds the coordinator full
     // again.
     for number in 0..20 {
         let mut member =

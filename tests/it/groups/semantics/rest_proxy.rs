@@ -9,7 +9,8 @@ use serde_json::json;
 async fn negative_parameters_select_the_default() {
     let cluster = Cluster::start_with(1, |config| config.coordinators = 1).await;
     create_topic(cluster.broker(0), "t", 1).await;
-    // Both batches fit into the default size, and only one would into the smallest.
+    // Both batches fit into a response of the default size. The smallest size would return only
+    // one.
     produce(cluster.broker(0), &topic_partition("t", 0), &["a"]).await;
     produce(cluster.broker(0), &topic_partition("t", 0), &["b"]).await;
     let client = cluster.client(0);

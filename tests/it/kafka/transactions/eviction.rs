@@ -34,7 +34,8 @@ async fn a_producer_with_an_open_transaction_is_not_evicted() {
 
     assert_eq!(send_first_batch(&mut connection, 0).await, 1, "an evicted producer is archived");
     assert_eq!(producer.send(&request).await, Ok(0));
-    // Only the table detects a gap in the sequence.
+    // Only the producer table detects a sequence gap, so a rejection shows that this producer was
+    // not evicted.
     producer.sequences.insert("t".to_owned(), 2);
     let after_gap = producer.produce_request("t", record("next"));
     assert!(producer.send(&after_gap).await.is_err(), "a gap is accepted");

@@ -73,7 +73,7 @@ async fn a_member_that_is_replaced_while_its_offsets_wait_is_fenced() {
         topics: vec![Topic { name: "t".to_owned(), partitions }],
     };
     replaced.send(V2.offsets, &request).await;
-    // This round trip lets the request pass its first check.
+    // This round trip gives the pending request time to pass its first check.
     assert_eq!(successor.group_offset("g", true).await, (ErrorCode::NONE, -1));
     assert_eq!(join_static(&mut successor).await.1, generation_id, "there is no rebalance");
     cluster.resume(other);

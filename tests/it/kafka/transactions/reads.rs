@@ -122,7 +122,7 @@ async fn compaction_removes_aborted_records_and_keeps_abort_markers_and_open_tra
     };
     let mut producer = TransactionalProducer::start(&nodes, "id", V1).await;
     producer.write_record("t", keyed(b"k", "superseded")).await;
-    // So much stays live that a repack, which would remove the markers, does not pay.
+    // Keep enough live data that a repack, which would remove the markers, is not worthwhile.
     let headers = vec![protocol::batch::RecordHeader {
         name: "padding".to_owned(),
         value: Some(vec![7; 32 << 10].into()),

@@ -25,7 +25,7 @@ async fn a_replica_does_not_heal_from_an_outvoted_one() {
     await_sides(&site).await;
     await_difference(&site.cluster, "t").await;
 
-    // Only the outvoted replica is there when the third one looks for its first segment.
+    // Only the outvoted replica is running when the third one needs a copy of its first segment.
     site.cluster.terminate(0).await;
     site.cluster.terminate(2).await;
     std::fs::remove_file(&data_at(&frames(&site, 2), 2).path).unwrap();

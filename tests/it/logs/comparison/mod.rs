@@ -124,7 +124,7 @@ async fn a_wrong_majority_and_a_wrong_state_are_repaired(engine: &'static str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_restarts_between_two_checks_is_compared() {
-    // A week lies between the scrubs, so only the return can cause a comparison.
+    // Scrubs are a week apart, so only the replica's restart can trigger a comparison.
     let options = Options::three("segment")
         .with_flag("--segment-bytes", 65_536)
         .with_flag("--retention-check-ms", 5000);

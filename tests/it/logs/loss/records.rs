@@ -36,7 +36,7 @@ async fn every_reader_stops_at_lost_offsets_until_they_are_discarded() {
     let (_dir, backups) = backup_dir();
     let create = format!("backup create {backups}");
     site.run_failing(&create, 1, "offsets 2 to 3").await;
-    // The second backup must not complete the first.
+    // A second backup must be incomplete too, instead of reusing the first one's files.
     let stderr = site.run_failing(&create, 1, "offsets 2 to 3").await.stderr;
     let name = stderr.split_once(" is incomplete").unwrap().0.rsplit(' ').next().unwrap();
     target.run_ok(&format!("backup restore {backups} --snapshot {name} --allow-incomplete")).await;
