@@ -207,7 +207,7 @@ impl Broker {
             if Instant::now() >= deadline {
                 return;
             }
-            // This broker can still win an election.
+            // Repeat the transfers, because this broker can still win an election.
             sleep_until(deadline.min(Instant::now() + TRANSFER_INTERVAL)).await;
         }
     }

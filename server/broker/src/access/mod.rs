@@ -133,8 +133,8 @@ impl PermissionCache {
         if let Some(permissions) = self.permissions.get(&host).and_then(|users| users.get(user)) {
             return Arc::clone(permissions);
         }
-        // An administrator's name gets here only in a signed token, which inherits nothing from
-        // that account.
+        // An administrator's name reaches this point only through a signed token, which must not
+        // inherit the principals of the administrator's account.
         let is_admin = table.user(user).is_some_and(|user| user.is_admin);
         let principals = if is_admin { vec![user.principal()] } else { table.principals(user) };
         let permissions = Arc::new(Permissions::of(&principals, host, table.rules()));
@@ -344,7 +344,8 @@ impl Access {
         let VerifiedToken { user: subject, until } = provider.check(token).await?;
         let user = UserName::external(&format!("{}{subject}", self.oidc_user_prefix));
         let user = user.map_err(|error| TokenError::Invalid(error.message))?;
-        // The restriction may be meant for this subject, whom the ACLs of `User:*` would admit.
+        // Reject the token if the unprefixed name is deleted or denied. That restriction may be
+        // meant for this subject, whom the ACLs of `User:*` would otherwise admit.
         if self.has_default_prefix
             && !self.oidc_admins.iter().any(|admin| admin == user.as_str())
             && self.table().restricts_more(&subject, &user)

@@ -51,7 +51,7 @@ impl Access {
         let table = self.table();
         let current = table.tokens().filter(|(_, token)| token.user == *user);
         let revoked = current.filter(|(hash, token)| tokens.get(hash) != Some(token));
-        // The revocations come first, because they may free a name.
+        // Revoke first, because a new token may reuse the name of a revoked one.
         self.set_tokens(revoked.map(|(hash, _)| (*hash, None)).collect(), deadline).await?;
         let added = tokens.into_iter().filter(|(hash, token)| table.token(hash) != Some(token));
         self.set_tokens(added.map(|(hash, token)| (hash, Some(token))).collect(), deadline).await

@@ -104,7 +104,8 @@ impl Cluster {
                     tracing::info!(groups, revision, "moving replicas to {reason}");
                     placed_at = revision;
                 }
-                // The later moves rely on these, so the next round plans them again.
+                // Stop here, because the later moves rely on the refused ones. The next round plans
+                // them again.
                 Err(Refusal::Stale) => return Ok(obstacles),
                 Err(Refusal::Rejected(error)) => {
                     obstacles.push(format!("cannot {reason}: {}", error.message));

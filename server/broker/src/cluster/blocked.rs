@@ -63,7 +63,7 @@ impl Cluster {
         let image = self.image();
         let queries = image.brokers().map(|it| self.query_blockers(it.id, age_min_ms));
         let reported = join_all(queries).await.into_iter().flatten().flatten();
-        // Two brokers can both claim to lead a partition.
+        // Deduplicate by partition, because two brokers can both claim to lead it.
         let distinct: BTreeMap<_, _> = reported.map(|it| (it.at.clone(), it)).collect();
         distinct.into_values().collect()
     }

@@ -102,8 +102,8 @@ impl Cluster {
     {
         let target = Target::metadata(self.metadata_candidates());
         self.router.route(self, &target, change, deadline).await.map_err(|mut error| {
-            // Without a quorum, a change fails in several ways, most of which do not name that
-            // cause.
+            // Name the loss of the quorum in the message, because most of the errors that it causes
+            // do not mention it.
             let image = self.image();
             if error.kind == ErrorKind::NotReady
                 && self.controller().is_none()
@@ -350,8 +350,9 @@ impl Cluster {
                 } else if image.version_of(id) != Some(software) {
                     Command::NoteSoftware { broker: id, software: software.clone() }
                 } else if *software == self.startup.software {
-                    // A starting broker may not have loaded its former names yet. One of another
-                    // version might not expect these aliases, and would register forever.
+                    // Add the aliases here, because a starting broker may not have loaded its
+                    // former listener names yet. A broker of another version gets none, because it
+                    // might not expect them and would register forever.
                     let listeners = super::listeners::registration(image, id, listeners, &[]);
                     Command::NoteListeners { broker: id, listeners }
                 } else {
@@ -494,7 +495,8 @@ fn is_manual_placement(change: MetadataChangeCall<'_>) -> bool {
 }
 
 fn plan_finalize(image: &Image) -> Result<Plan, Error> {
-    // The recorded versions do not count here: the operator vouches for the absent brokers.
+    // Below the floor, ignore the brokers' recorded versions, because the operator vouches for the
+    // absent brokers.
     if image.is_below_floor() {
         let command = Command::Finalize { software: Software::floor() };
         return Ok(Plan::Propose { command, created: None });

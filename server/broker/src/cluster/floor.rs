@@ -65,7 +65,8 @@ fn next_step(brokers: &[(NodeId, Presence)]) -> Step {
 impl Cluster {
     /// Returns once the cluster has reached the floor, or this node must stop.
     pub(crate) async fn reach_floor(self: Arc<Self>) {
-        // Until then, a low level may only mean that this node's metadata is behind.
+        // Catch up first, because a low feature level may only mean that this node's metadata is
+        // behind.
         self.await_caught_up().await;
         let mut reported = None;
         while self.image().is_below_floor() {
@@ -73,7 +74,8 @@ impl Cluster {
             let image = self.image();
             let level = image.software().level;
             match &step {
-                // A new cluster gets its level from its founder.
+                // A new cluster needs no upgrade, because the node that bootstraps it sets its
+                // level.
                 _ if image.cluster().is_nil() || !image.is_below_floor() => {}
                 Step::StopFor(older) => {
                     return self.shut_down_rejected(format!(

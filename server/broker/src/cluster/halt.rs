@@ -136,7 +136,8 @@ impl Cluster {
     /// Returns whether a snapshot continues the local metadata, and halts this node if it has
     /// diverged. A recovery purges the log, so every other node receives it as a snapshot.
     pub(crate) fn check_snapshot(&self, state: &[u8]) -> bool {
-        // The state machine reports a format that this version cannot read.
+        // Accept a snapshot that this version cannot decode, because the state machine reports
+        // that.
         Image::decode(state).map_or(true, |image| self.check_lineage(image.forks()))
     }
 
@@ -154,7 +155,8 @@ impl Cluster {
         while self.router.peers().cluster().is_nil() && self.check_standing() {
             sleep(REJECTION_INTERVAL).await;
         }
-        // Two nodes that were both recovered each lead, and may never exchange a snapshot.
+        // Poll the other brokers' forks, because two nodes that were both recovered are both
+        // leaders and may never exchange a snapshot.
         let mut images = self.router.images();
         while images.wait_for(|image| !image.forks().is_empty()).await.is_ok() {
             let image = self.image();

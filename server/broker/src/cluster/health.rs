@@ -36,7 +36,7 @@ impl Cluster {
     /// Returns the health of the brokers and their replicas.
     #[boxed]
     pub async fn replication_health(&self) -> HealthReport {
-        // This is read first, so that it also holds for the image.
+        // Check before reading the image, so that the image is at least as recent as the check.
         let has_caught_up = self.check_caught_up().is_ok();
         let image = self.image();
         let (status, differing, obstacles) = join3(
@@ -58,7 +58,8 @@ impl Cluster {
         if health.controller.is_none() {
             health.add_problem(Kind::NoController, self.describe_quorum_loss(&image));
         } else if !has_caught_up {
-            // The report may lack topics and brokers, and this node still refuses some requests.
+            // Report this as a problem, because the report may lack topics and brokers, and this
+            // node still refuses some requests.
             health.add_problem(Kind::Membership, NOT_CAUGHT_UP.to_owned());
         }
         for (kind, message) in summarize_lists(&health) {

@@ -23,7 +23,8 @@ impl Cluster {
         broker: NodeId,
     ) -> Option<&'a str> {
         let theirs = image.listeners_of(broker)?;
-        // The configured address also finds the former name before this node has registered again.
+        // Pass the configured address, which finds the listener's former name even before this node
+        // has registered again.
         let own = image.listeners_of(self.node()).zip(self.startup.listeners.get(name));
         counterpart(name, own, theirs).map(String::as_str)
     }

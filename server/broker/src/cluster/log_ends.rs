@@ -79,7 +79,8 @@ impl Cluster {
     pub(crate) fn log_end(&self, group: &Group) -> ReplicaEnd {
         let state = group.log().state();
         let watermark = group.watermark();
-        // A recovery keeps only the records in this replica's log or in the tier.
+        // Report a log start after the missing records, because a recovery keeps only the records
+        // in this replica's log or in the tier.
         let missing = group.missing_records().filter(|_| {
             self.replicas.local_replica(group.id()).is_none_or(|it| it.tier().evicted().is_none())
         });

@@ -114,7 +114,8 @@ impl Cluster {
 
     /// Makes this node shut down because the cluster rejects it.
     pub(super) fn shut_down_rejected(&self, reason: String) {
-        // A halt has the better explanation, and must be stored before the process exits.
+        // Prefer a halt, because it explains the rejection better and must be stored before the
+        // process exits.
         if self.check_standing() {
             self.membership.rejection.send_replace(Some(reason));
         }
@@ -123,8 +124,8 @@ impl Cluster {
     /// Returns the reason why a peer rejects this node, if one does.
     fn peer_rejection(&self) -> Option<String> {
         let others = self.metadata_candidates();
-        // All nodes in this node's configuration may have been replaced. It does not dial their
-        // replacements, but they dial it.
+        // All nodes in this node's configuration may have been replaced. This node does not dial
+        // their replacements, so check the connections that they have opened.
         if let Some((peer, reason)) = self.router.node().disk_mismatch()
             && !others.contains(peer)
             && self.router.peers().cluster().is_nil()
@@ -229,7 +230,8 @@ impl Cluster {
             }
             return;
         }
-        // A node that joined with an empty directory could not check its certificates at the start.
+        // Check the cluster id again, because a node that joined with an empty directory could not
+        // check its certificates at startup.
         if let Some((name, password)) = &self.startup.initial_state.admin
             && !image.access().has_admin()
             && self.startup.initial_state.check_cluster(image.cluster()).is_ok()

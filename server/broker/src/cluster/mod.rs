@@ -379,7 +379,7 @@ impl Cluster {
     }
 
     fn setting_views(&self, image: &Image, topic: &Topic) -> Vec<SettingView> {
-        // A reset reports invalid defaults.
+        // Ignore invalid defaults here, because resetting a setting reports them.
         let defaults = topic_plans::cluster_defaults(image, &self.config(), topic);
         status::setting_views(&topic.settings, &defaults.unwrap_or_default())
     }

@@ -46,7 +46,8 @@ impl Cluster {
             let placement = image.placement(*group)?;
             let target =
                 image.move_of(*group).map_or(&placement.replicas, |pending| &pending.target);
-            // Reordering the same replicas takes effect immediately.
+            // Take the source replicas from the previous image, because a mere reordering has
+            // already taken effect in the current one.
             let from = if previous.placement(*group).is_some() { &previous } else { &image };
             Some(planned_move(from, *group, target))
         };
@@ -193,7 +194,8 @@ impl Cluster {
         }
         let leader_id = leader.map(|(leader, _)| leader);
         let is_behind = |node: &NodeId| status.is_some_and(|it| !it.in_sync.contains(node));
-        // Without a leader, the finding of any replica may be the cause.
+        // Without a leader, list the findings of all replicas, because any of them may be the
+        // cause.
         let voters = placement.filter(|_| leader.is_none()).into_iter().flat_map(|it| &it.replicas);
         let behind = pending.target.iter().filter(|node| is_behind(node));
         for node in leader_id.iter().chain(voters).chain(behind).copied() {

@@ -166,7 +166,8 @@ pub(super) fn check_share_defaults(text: &str) -> Result<(), Error> {
     let defaults = share_defaults::parse(text).map_err(|error| invalid(error.to_string()))?;
     let changes = defaults.into_iter().map(|(name, value)| (name, Some(value))).collect();
     if QueueSettings::default().with(&changes)?.dead_letter_topic.is_some() {
-        // Whoever may create a group could copy records into that topic.
+        // With a default dead-letter topic, any user who may create a group could copy records into
+        // it.
         return Err(invalid("a dead-letter topic can only be set for each queue".to_owned()));
     }
     Ok(())

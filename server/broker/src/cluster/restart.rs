@@ -121,7 +121,8 @@ impl Cluster {
     /// quorum without it.
     #[boxed]
     pub async fn await_safe_stop(&self, limit: Duration) {
-        // This comes first, so that two nodes that stop together do not count on each other.
+        // Announce the shutdown before checking, so that two nodes that stop together do not count
+        // on each other.
         self.begin_shutdown();
         let wait = async {
             let mut is_logged = false;

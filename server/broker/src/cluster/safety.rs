@@ -69,7 +69,7 @@ impl Cluster {
             let message = format!("there is no broker {broker}");
             return Err(Error::new(ErrorKind::UnknownBroker, message));
         }
-        // This comes first, so that the evidence about the replicas is as recent as possible.
+        // Check the certificates first, so that the replicas' status is as recent as possible.
         let faulty_files = self.certificate_obstacles(broker).await;
         let others: Vec<NodeId> =
             image.brokers().map(|it| it.id).filter(|id| *id != broker).collect();
@@ -158,7 +158,8 @@ impl BrokerReports<'_> {
         let quorum = |replicas: &[NodeId]| Quorum {
             group,
             replicas: replicas.to_vec(),
-            // A topic that requires all of its replicas would otherwise forbid every restart.
+            // Cap the in-sync minimum at all replicas but one. A topic that requires all of its
+            // replicas would otherwise forbid every restart.
             needed: (replicas.len() / 2 + 1).max(in_sync_min.min(replicas.len().saturating_sub(1))),
         };
         // Once a majority of a move's target has caught up, the group may switch to it at any time.

@@ -32,7 +32,8 @@ fn chosen<'a>(image: &Image, change: &'a Change) -> Vec<&'a TopicName> {
     if let Change::CreateTopic(topic) | Change::CreateAssignedTopic { topic, .. } = change {
         names.extend(is_single(topic).then_some(&topic.name));
     } else if let Change::CreateCopy { topic, .. } = change {
-        // Mirrors and restores lower the factor of their source to what the cluster can hold.
+        // A single replica may not be the user's choice here, because mirrors and restores lower
+        // the source's replication factor to what the cluster can hold.
         let is_chosen = image.presumes_single_replica_chosen(topic.name.as_str());
         names.extend((is_single(topic) && is_chosen).then_some(&topic.name));
     } else if let Change::AddAssignedPartitions { name, assignment, .. } = change {

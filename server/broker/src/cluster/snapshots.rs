@@ -85,7 +85,8 @@ impl Cluster {
             }
             if let Some(usage) = self.replicas.low_disk_usage(node) {
                 facts.disk_state = usage.state;
-                // This report lacks the threshold, which is at least the free space of a low disk.
+                // The usage report lacks the low threshold. Use the free space, which is a lower
+                // bound for it on a low disk.
                 facts.disk = Some(Disk { total: usage.total, free: usage.free, low: usage.free });
             }
             brokers.insert(node, facts);
@@ -165,7 +166,7 @@ impl Cluster {
             for (group, bytes) in report.log_bytes {
                 let log = snapshot.logs.entry(group).or_default();
                 log.partial_bytes.insert(node, bytes);
-                // Without a leader, the largest replica stands for the log.
+                // Without a leader to report the log's size, use the size of the largest replica.
                 if !log.has_quorum {
                     log.bytes = log.bytes.max(bytes);
                 }

@@ -132,7 +132,8 @@ impl Cluster {
             async move {
                 if broker == self.router.id() {
                     let mut status = pin!(self.status(request.groups.as_deref()));
-                    // Thousands of sizes may outlast the timeout on a disk that works.
+                    // Keep waiting unless the disk is stalled, because measuring thousands of logs
+                    // may outlast the timeout on a healthy disk.
                     loop {
                         let status = tokio::time::timeout(timeout, &mut status).await.ok();
                         if status.is_some() || self.is_stalled(broker) {

@@ -199,7 +199,8 @@ impl Copies {
     async fn propose(&self, change: OriginChange, deadline: Instant) -> Result<(), NotServed> {
         let proposal = Proposal::command(storage::codec::encode(&Command::ChangeOrigin(change)));
         let outcome = stages::propose(&self.metadata, proposal, None, deadline).await;
-        // The caller's write has not been appended, whatever the outcome of this proposal.
+        // Report a failure as retriable, because the caller's write has not been appended, whatever
+        // the outcome of this proposal.
         let retriable = |reason: &str| Error::new(ErrorKind::NotReady, reason);
         let appended = match self.router.check_appended(&self.controller(), outcome) {
             Err(NotServed::Failed(error)) => return Err(retriable(&error.message).into()),

@@ -108,8 +108,8 @@ impl ConsumerGroups {
                 }
             }
         }
-        // A member needs its partitions before its first commit. A coordinator of an earlier
-        // release does not know the call.
+        // Add the holds, because a member needs its partitions' records before its first commit.
+        // Coordinators below this feature level do not know the call.
         if self.router.image().has_level(HOLDS_LEVEL) {
             for (at, (offset, group)) in self.holds(partitions).await? {
                 positions.entry(at).or_default().entry(group.to_string()).or_insert(offset);

@@ -148,7 +148,7 @@ impl Coordinator {
             classics.borrow_and_update();
             let term = self.term();
             if let Some(term) = term {
-                // Notes the time of the takeover.
+                // The first call in a term records the time at which this node became the leader.
                 drop(self.leadership(term));
             }
             let Some(term) = term.filter(|_| self.has_members()) else {
@@ -479,8 +479,8 @@ impl ConsumerGroups {
             leadership.due_within(groups, catalog, moment, self.rebalance_delay)
         });
         due.commands.retain(|command| {
-            // Classic members that are still joining would lose the offsets that they are about to
-            // fetch.
+            // Expire nothing until the clocks are compared, or while a classic group rebalances.
+            // Its joining members would lose the offsets that they are about to fetch.
             !matches!(command, Command::Abandon { group, .. } | Command::ExpireOffsets { group, .. }
                 if !may_expire || coordinator.classics.is_rebalancing(term, group))
         });

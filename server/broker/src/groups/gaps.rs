@@ -31,7 +31,8 @@ impl ConsumerGroups {
         gaps.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         let partitions = gaps.iter().map(|(at, _)| at.clone()).collect();
         let committed = self.committed_offsets(group, Some(partitions)).await?;
-        // After a seek, the position can be below the committed offset.
+        // Commit only where the offset advances, because after a seek the position can be below the
+        // committed offset.
         let behind = gaps.iter().zip(committed).filter(|((_, gap), it)| it.offset < Some(gap.end));
         let offsets: Vec<_> = behind
             .map(|((at, gap), _)| NewOffset {
@@ -45,11 +46,12 @@ impl ConsumerGroups {
         if !offsets.is_empty() {
             let by = Committer::Member { id: member.clone(), generation: None };
             self.store_offsets(group, by, offsets, deadline).await?;
-            // The response may be lost, and the next poll does not repeat it.
+            // Record an event too, because the response may be lost and the next poll does not
+            // report the gap again.
             self.replicas.remote_tier().add_event("records-missed", message.clone());
         }
         let starts = gaps.iter().map(|(at, gap)| (at.clone(), SeekTo::Offset(gap.end)));
-        // The next poll meets the gap again if this fails.
+        // Ignore a failed seek, because the next poll then finds the gap again.
         self.seek(group, member, starts.collect()).await.ok();
         let message = format!("{message}; poll again to continue after them");
         Err(Error::new(ErrorKind::OffsetOutOfRange, message))

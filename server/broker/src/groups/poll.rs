@@ -128,7 +128,7 @@ impl ConsumerGroups {
                 return Ok(empty_delivery(render(&polled, prepare(&polled).await?)?.0));
             }
             let mut read = self.read_available(&poll, &started, source).await?;
-            // The reads may have waited for memory.
+            // Extend the deadline, because the reads may have used it up waiting for memory.
             let deadline = deadline.max(Instant::now() + READ_TIMEOUT);
             if !read.gaps.is_empty() {
                 Box::pin(self.report_gaps(&poll, std::mem::take(&mut read.gaps), deadline)).await?;
@@ -155,7 +155,8 @@ impl ConsumerGroups {
                     return Err(error);
                 }
             }
-            // A loss does not pass, so a member with nothing else to read must learn of it.
+            // Lost records are a permanent error, so report it to a member that has nothing else to
+            // read.
             if let Some(error) = read.error.take()
                 && error.details.lost.is_some()
                 && read
@@ -291,9 +292,10 @@ impl ConsumerGroups {
                     reads.reads.push(PartitionPollResult { partition, position, found });
                 }
                 Err(error) if error.kind == ErrorKind::OffsetOutOfRange => return Err(error),
-                // The other partitions would wait as long.
+                // Stop reading, because the other partitions would wait just as long for memory.
                 Err(error) if error.kind == ErrorKind::Busy => {
-                    // A start that is not recorded would be resolved again, to a later offset.
+                    // Return newly resolved start offsets so that they are recorded. The next poll
+                    // would otherwise resolve them again, to later offsets.
                     let has_starts =
                         reads.reads.iter().any(|it| it.position != Some(it.found.from));
                     return if reads.has_records() || has_starts { Ok(reads) } else { Err(error) };

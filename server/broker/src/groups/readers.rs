@@ -109,14 +109,14 @@ impl ConsumerGroups {
         let image = self.router.image();
         let topic = image.topic(name)?;
         let added = topic.partition_count()..count;
-        // The growth itself reports an invalid count.
+        // Skip an invalid count, because the change that adds the partitions reports it.
         if added.is_empty() || image.check_partition_count(count).is_err() {
             return Ok(());
         }
         let (topic, topic_id, metadata_revision) = (name.clone(), topic.id, image.revision());
         let call = StartAddedPartitions { topic, topic_id, added, metadata_revision };
         let replies = self.call_coordinators(call, deadline).await;
-        // A coordinator of an earlier release does not know the call.
+        // Ignore failures below this feature level, where a coordinator may not know the call.
         let failure = replies.into_iter().find_map(Result::err);
         failure.filter(|_| image.has_level(ADDED_STARTS_LEVEL)).map_or(Ok(()), |error| {
             let message = format!(

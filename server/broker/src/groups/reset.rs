@@ -147,7 +147,8 @@ impl ConsumerGroups {
         let ends = || replicas.stable_ends(&tp.topic, tp.partition, Freshness::Linearizable);
         match to {
             ResetTo::Earliest => Ok(ends().await?.ends.log_start),
-            // The records of open transactions are still to come for a consumer.
+            // Use the last stable offset, because a consumer has yet to read the records of open
+            // transactions.
             ResetTo::Latest => Ok(ends().await?.last_stable_offset),
             ResetTo::Offset(offset) => {
                 let ends = ends().await?.ends;

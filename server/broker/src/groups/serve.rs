@@ -359,7 +359,8 @@ impl GroupCallContext<'_> {
                 format!("members of the group are subscribed to topic {}", subscribed.topic);
             return Err(Error::new(ErrorKind::GroupNotEmpty, message).into());
         }
-        // The transaction's commit would bring the offset back.
+        // Refuse while a transaction has a pending offset, because its commit would restore the
+        // deleted offset.
         let pending = self.context.coordinator.groups.with_groups(|groups| {
             groups.unstable_partitions(&group).find(|tp| partitions.contains(tp)).cloned()
         });
@@ -394,8 +395,8 @@ impl GroupCallContext<'_> {
         let groups = &self.context.coordinator.groups;
         let mut rows = groups
             .with_groups(|groups| committed_offsets(groups, self.name, call.partitions.as_deref()));
-        // Each partition is read until it is stable once. A busy group may never be stable in all
-        // at the same time.
+        // Wait for each partition separately, because a busy group may never have stable offsets in
+        // all partitions at the same time.
         for row in &mut rows {
             while row.2 {
                 let partition = std::slice::from_ref(&row.0);

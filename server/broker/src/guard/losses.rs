@@ -536,7 +536,7 @@ mod tests {
                 with(|state, _| state.log.as_mut().unwrap().unstable = 100..105),
                 vec![(Unread, UpTo(35))],
             ),
-            // A failed lookup is never zero.
+            // A failed lookup counts as unknown, never as zero.
             (
                 removal.clone(),
                 all,

@@ -164,13 +164,14 @@ impl Guard {
         });
         tallies.extend(counts.in_any_order(LOOKUPS_IN_FLIGHT_MAX).concat().await);
         if let Some(retention) = offset_retention {
-            // A sum for each group bounds the response, and names no topic that the caller may not
-            // describe.
+            // Report one sum for each group, which bounds the response and names no topic that the
+            // caller may not describe.
             let unread = Box::pin(self.tally_expiring_offsets(retention)).await;
             tallies.extend(unread.into_iter().map(|tally| (None, tally)));
         }
         tallies.retain(|(_, tally)| Severity::of(tally.kind) >= lowest);
-        // The lookups take time, in which a name may have come to stand for something else.
+        // Check the scope again, because a topic or queue may have been recreated during the
+        // lookups.
         if self.scope(changes)?.1.subject != subject {
             let message = "the topic or queue was recreated or reset during the request";
             return Err(Error::new(ErrorKind::NotReady, message));
@@ -179,7 +180,7 @@ impl Guard {
     }
 
     fn scope(&self, changes: &[GuardedChange]) -> Result<(Arc<Image>, Scope), Error> {
-        // Outdated metadata may lack a queue.
+        // Require current metadata, because a stale image may lack an affected queue.
         self.cluster.check_caught_up()?;
         let image = self.cluster.metadata();
         let mut scope = Scope::default();

@@ -55,7 +55,8 @@ impl GuardedChange {
             }
             Self::Trim(starts) => starts.hash(&mut hasher),
             Self::Unsubscribe(_, topics) | Self::Omit { topics, .. } => topics.hash(&mut hasher),
-            // Each request resolves the offsets of a reset anew, so `latest` differs between them.
+            // Leave a reset's offsets out of the hash, because each request resolves `latest` again
+            // and may get other offsets.
             Self::ResetQueue(..)
             | Self::MoveOffsets(..)
             | Self::DeleteTopic(_)
@@ -255,7 +256,8 @@ impl Scope {
 /// Returns which records new settings remove sooner than the current ones. Settings that keep every
 /// record for at least as long need no count, so they can be changed during any failure.
 fn expiry(current: &Settings, planned: &Settings) -> Option<(End, Effect)> {
-    // Which records these changes remove depends on later writes and evictions.
+    // Treat the whole log as affected by these changes, because the records that they remove depend
+    // on later writes and evictions.
     let compacts_sooner = planned.cleaning().is_some_and(|policy| {
         current.cleaning().is_none_or(|it| policy.tombstones_kept < it.tombstones_kept)
             || planned.compaction_lag().min_ms < current.compaction_lag().min_ms
@@ -363,7 +365,7 @@ mod tests {
             ("retention.ms=1000", "", None),
             ("cleanup.policy=compact", "cleanup.policy=compact retention.ms=1", None),
             ("", "retention.ms=1000", Some((limit(Some(1000), None), false))),
-            // A limit that is set no longer waits for readers.
+            // Unlike the default, an explicit limit does not wait for readers.
             ("", "retention.ms=604800000", Some((limit(week, None), false))),
             ("", "retention.bytes=5", Some((limit(None, Some(5)), false))),
             ("retention.ms=-1", "", Some((limit(week, None), true))),

@@ -109,7 +109,8 @@ impl KeyFollower {
             let query = KeyQuery::oldest(key.clone(), offsets);
             let page = self.keys.read(&self.topic, PartitionId(partition), query).await?;
             if from < page.ends.log_start {
-                // The fetch fails unless the topic allows a reader to skip removed offsets.
+                // Fetch only to check the offset: the fetch fails unless the topic allows a reader
+                // to skip removed offsets.
                 let fetch = fetch_at(&self.topic, partition, from, 1);
                 self.keys.replicas.read(fetch, Isolation::Committed).await?;
             }

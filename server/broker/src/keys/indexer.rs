@@ -87,7 +87,8 @@ impl Indexer {
                 let is_used = idle < UNUSED_TIME_MAX || topic.settings.always_indexes_keys();
                 is_used && placement.is_on(self.router.id())
             }
-            // The metadata of a node that is starting may not have the partition yet.
+            // Keep the index of an unknown partition, because a starting node's metadata may not
+            // have the partition yet.
             None => !image.is_deleted(group),
         };
         if !is_wanted {
@@ -102,7 +103,7 @@ impl Indexer {
         }
         let Some(partition) = self.replicas.local_replica(group) else { return false };
         self.replicas.keys_of(partition).maintain().await.unwrap_or_else(|error| {
-            // A lookup reports the same error to its client.
+            // Log at debug level, because a lookup reports the same error to its client.
             tracing::debug!(?error, "cannot update an index of keys");
             false
         })

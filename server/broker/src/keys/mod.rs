@@ -136,8 +136,9 @@ impl Keys {
                 Ok(topic) => Box::pin(self.find_in(topic, address, lookup, deadline)).await,
                 Err(error) => Err(error.clone()),
             };
-            // The topic may have been created, replaced or extended unknown to this node. A query
-            // that has reached all partitions has confirmed the metadata already.
+            // Refresh the metadata, because the topic may have been created, replaced or extended
+            // without this node's knowledge. A query that has reached all partitions has confirmed
+            // the metadata already.
             let is_unknown = found.as_ref().is_err_and(|error| {
                 matches!(error.kind, ErrorKind::UnknownTopic | ErrorKind::UnknownPartition)
             });

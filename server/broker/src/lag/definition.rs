@@ -74,8 +74,8 @@ pub(crate) fn lag_start(position: Position, read: Option<ReadStart>) -> LagStart
         Position::Uncommitted(Policy::Undeclared, commits) => match (commits, read) {
             (Commits::Nowhere | Commits::InThisTopic, Some(ReadStart::Fetched(offset)))
             | (Commits::Nowhere, Some(ReadStart::Assigned(offset))) => LagStart::At(offset),
-            // A group that does commit may leave a partition paused. A stream processor also reads
-            // its changelog topics without ever committing in them.
+            // Count no lag in these cases. A group that commits may leave a partition paused, and a
+            // stream processor reads its changelog topics without ever committing in them.
             (Commits::InThisTopic, Some(ReadStart::Assigned(_)))
             | (Commits::InOtherTopicsOnly, _)
             | (_, None) => LagStart::End,

@@ -143,7 +143,8 @@ pub(super) fn first_offset(lookups: &[FirstRead], fetches: &[FirstRead]) -> Opti
     let lookup_ages = lookups.iter().map(|lookup| lookup.age.saturating_add(AGE_TOLERANCE));
     let lookup = lookup_ages.filter(|age| *age >= latest_fetch).min()?;
     let first = fetch_ages().filter(|age| *age <= lookup).max()?;
-    // There is no result while further candidates can arrive.
+    // Return `None` until the first fetch is `AMBIGUITY` old, because more candidates can arrive
+    // until then.
     let candidates = first.checked_sub(AMBIGUITY)?..=first;
     fetches.iter().filter(|fetch| candidates.contains(&fetch.age)).map(|fetch| fetch.offset).max()
 }

@@ -125,7 +125,8 @@ impl ReadStarts {
     }
 
     async fn share(&self, starts: Vec<(Key, ReadStart)>) {
-        // The others come first, so that what this node reports survives its failure.
+        // Send the starts to the other brokers first, so that every start that this node reports
+        // survives its failure.
         if !starts.is_empty() {
             self.call_others(ShareReadStarts(starts.clone())).await;
         }

@@ -142,7 +142,7 @@ impl Balancer {
                 if is_impaired {
                     return escape_target(&image, &group, is_ineligible).map(|to| (group, to));
                 }
-                // A draining broker hands its partitions over even during an outage of the
+                // A draining broker transfers its leaderships even during an outage of the tier
                 // location.
                 let needs_location = !is_draining
                     && image.group(group.id()).is_some_and(|(_, _, it, _)| it.settings.is_tiered());
@@ -169,7 +169,8 @@ impl Balancer {
             for (group, _) in &due {
                 transfers.record(group.id(), group.role().term(), now);
             }
-            // A core that waits for the disk accepts no request, and must not delay the others.
+            // Bound the wait, because a Raft core that is blocked on the disk accepts no request
+            // and must not delay the other groups.
             drop(timeout(ROUND_INTERVAL, join_all(due.into_iter().map(transfer))).await);
         }
     }
@@ -187,7 +188,8 @@ fn escape_target(
     group: &Group,
     is_ineligible: impl Fn(NodeId) -> bool,
 ) -> Option<NodeId> {
-    // A stalled replica cannot store a vote. If the successor needed it, reads would stop too.
+    // A stalled replica cannot store a vote, so it transfers only if the others form a quorum. The
+    // election would otherwise fail, and reads would stop too.
     if !matches!(group.role(), Role::Leading { .. })
         || (group.is_stalled() && !group.has_quorum_without_leader())
     {

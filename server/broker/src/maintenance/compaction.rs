@@ -207,7 +207,7 @@ impl Compactor {
             job.compacted.iter().map(|replica| self.decide_compaction(replica, permits));
         self.stopping.run_until_cancelled(join_all(decisions)).await;
         self.compact_replicas(topic, &job.compacted, permits).await;
-        // These wait for other nodes, so they do not hold a turn.
+        // Trims and repacks wait for other nodes, so they run without holding the disk permit.
         let proposals = async {
             for replica in job.compacted.iter().filter(|replica| replica.cleaning.is_some()) {
                 if replica.is_compact_only {
@@ -230,8 +230,8 @@ impl Compactor {
                 let (_, _, topic, _) = image.group(group.id())?;
                 let cleaning = topic.settings.cleaning();
                 let state = self.replicas.replicated(group.id())?;
-                // A pass must see the whole log. After tiering was disabled, the log lacks its
-                // start until the tier has ended.
+                // Skip an incomplete log, because a pass must see all records. After tiering was
+                // disabled, the log lacks its start until the tier has ended.
                 if !group.has_log_start() || state.tier.evicted().is_some() {
                     return None;
                 }
@@ -258,8 +258,8 @@ impl Compactor {
         replicas: &mut [CompactedReplica],
         mut previous: BTreeMap<GroupId, AppendTimes>,
     ) -> BTreeMap<GroupId, AppendTimes> {
-        // The leader's next check is one interval away, and a follower may start its pass one
-        // interval later.
+        // Allow two intervals: the leader's next check is one interval away, and a follower may
+        // start its pass one interval later.
         let margin = 2 * check_interval(&self.live.current());
         let margin_ms = u64::try_from(margin.as_millis()).unwrap_or(u64::MAX);
         let mut sampled = BTreeMap::new();
@@ -369,7 +369,8 @@ impl Compactor {
             // The log is still intact after a failure, and the next check starts a new pass.
             let Err(error) = self.run_pass(replica, goal, &mut turn).await else { continue };
             state.counts.forget_compacted();
-            // A move removes the log under a pass, and a snapshot or a repack purges it.
+            // Warn only about a real failure. A pass also fails if a move removes the log, or if a
+            // snapshot or a repack purges it.
             let is_open = self
                 .router
                 .node()
@@ -476,15 +477,16 @@ impl Compactor {
             log_start < next && next <= first_kept
         });
         let Some(replica) = self.replicas.local_replica(group.id()) else { return };
-        // Tiering may have begun during the pass, which then has not seen the evicted records.
+        // Do not trim if tiering began during the pass, because the pass has not seen the evicted
+        // records.
         if replica.tier().evicted().is_some() || !frees_segments || !replica.is_leader() {
             return;
         }
         if !group.differences().is_empty() {
             return;
         }
-        // A pass also misses the records that a snapshot or a repack has relocated meanwhile, so
-        // the replicas read the prefix again before all of them delete it.
+        // Have the replicas confirm that the prefix is empty before all of them delete it, because
+        // a pass misses records that a snapshot or a repack relocates while it runs.
         match self.repairs.agreed_digest(group, log_start..first_kept).await {
             Ok(digest) if digest.records == 0 && replica.tier().evicted().is_none() => {}
             Ok(_) => {

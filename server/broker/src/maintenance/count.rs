@@ -33,7 +33,8 @@ pub(crate) async fn count_records(replicas: Arc<Replicas>) {
                 }
             }
         }
-        // An idle node flushes nothing else, and would read the segments again after a crash.
+        // Flush the counts now. An idle node has no other flush, and would read the segments again
+        // after a crash.
         let state = replicas.store().state().clone();
         if has_counted && let Ok(Err(error)) = blocking(move || state.durable_flush()).await {
             tracing::debug!(%error, "cannot store the counts of records");

@@ -56,7 +56,8 @@ impl ActiveSegment {
         if self.bytes < SEGMENT_BYTES_MIN {
             return self.is_next_upload && !self.follows_recent_seal;
         }
-        // A segment is as old as its last record, so it cannot expire while it is being written.
+        // A segment's age is that of its last record, so an active segment must be sealed before it
+        // can expire.
         let delays_expiry = self.is_oldest && self.retention.ms.is_some();
         let is_oversized = self.retention.bytes.is_some_and(|limit| self.bytes >= limit / 2);
         self.is_next_upload || delays_expiry || is_oversized
@@ -80,7 +81,7 @@ pub(crate) async fn seal_early(router: Arc<Router>, replicas: Arc<Replicas>) {
                 && ActiveSegment::of(&partition, topic, sealed_at.contains_key(&group.id()))
                     .is_some_and(ActiveSegment::is_due)
             {
-                // A log that fails stops its replica, which reports the cause.
+                // Ignore an error, because a failed log stops its replica, which reports the cause.
                 drop(group.seal().await);
                 sealed_at.insert(group.id(), Instant::now());
             }

@@ -133,7 +133,7 @@ impl Holds {
             let hold = Hold { offset: Offset::ZERO, holder: Holder::Unknown };
             partitions.iter().map(|id| (*id, hold.clone())).collect()
         };
-        // Outdated metadata may lack a queue or the coordinators.
+        // Require current metadata, because a stale image may lack a queue or the coordinators.
         if self.replicas.await_current_metadata(Instant::now() + READ_TIMEOUT).await.is_err() {
             return unknown();
         }

@@ -160,8 +160,8 @@ impl Mover {
                 continue;
             }
             let deadline = Instant::now() + STEP_TIMEOUT;
-            // Another leader may have completed a later move, so the replicas that this step would
-            // promote may be deleted.
+            // Confirm that the move is current before replacing voters. Another leader may have
+            // completed a later move and deleted the replicas that this step would promote.
             if matches!(replica.next_step(&target), Step::Replace(_))
                 && !self.cluster.is_current_move(group, pending.since, deadline).await
             {

@@ -39,7 +39,8 @@ impl Repack<'_> {
             return Ok(None);
         }
         let Role::Leading { term } = self.group.role() else { return Ok(None) };
-        // The packs replace the records of every replica.
+        // Repack only a complete log without known differences, because the packs replace the
+        // records of every replica.
         if !self.group.has_log_start() || !self.group.differences().is_empty() {
             return Ok(None);
         }
@@ -79,8 +80,9 @@ impl Repack<'_> {
         let epochs = blocking(move || epoch_starts(&log, end)).await??;
         let epochs = epochs.iter().map(|it| (Term::new(it.epoch), Offset::new(it.start_offset)));
         let index = PackIndex::new(range.start, packs, epochs.collect())?;
-        // A replica that has reached a later goal would not compact these packs to it. All earlier
-        // proposals are applied by now, and only the caller's task proposes goals in this term.
+        // Give up if the goal has changed, because a replica that has reached a later goal would
+        // not compact these packs to it. The check cannot race: all earlier proposals are applied
+        // by now, and only the caller's task proposes goals in this term.
         if goal != decisions.snapshot().goal() || !self.group.differences().is_empty() {
             return Ok(None);
         }

@@ -118,7 +118,8 @@ impl RetentionEnforcer {
             groups.retain(|group| self.replicas.is_on_low_disk(group.id()));
             // The periodic check reports unreadable logs.
             let due = self.due_logs(&groups, |_, _| {}).await;
-            // Checks this frequent would otherwise act on a limit that has just been raised.
+            // Refresh the metadata and check again, because such frequent checks would otherwise
+            // apply the old value of a limit that has just been raised.
             let deadline = Instant::now() + TRIM_TIMEOUT;
             if !due.is_empty() && self.replicas.await_current_metadata(deadline).await.is_ok() {
                 let due: Vec<_> = due.into_iter().map(|log| log.group).collect();
@@ -130,7 +131,7 @@ impl RetentionEnforcer {
     }
 
     async fn maintain_archives(&self, groups: &[Group]) {
-        // No key expires by a clock that may be wrong.
+        // Pass time 0 until the clocks are compared, so that a wrong clock expires no key.
         let now_ms = if self.cluster.has_compared_clocks() { self.cluster.now_ms() } else { 0 };
         self.replicas.maintain_archives(groups, now_ms).await;
         self.transactions.maintain_archives(groups, now_ms).await;
@@ -227,7 +228,7 @@ impl RetentionEnforcer {
         };
         let local_start = group.log().first_offset().get();
         let (sealed, active) = blocking(read_ends).await??;
-        // The tier comes last, so that it has whatever was evicted meanwhile.
+        // Read the tier after the log, so that it includes any segment that was evicted meanwhile.
         let Some(replica) = self.replicas.local_replica(group.id()) else { return Ok(None) };
         let (sealed, active) = replica.tier().snapshot().extent_with(local_start, &sealed, active);
         // Records that this replica lacks expire only together with a later one that it has.

@@ -108,7 +108,8 @@ impl Backlogs {
     }
 
     fn plan(&mut self, wanted: BTreeMap<GroupId, Wanted>, now_ms: i64) -> Vec<Measurement> {
-        // A group that has moved to another offset keeps its turn.
+        // Carry the waiting time over, so that a group whose offset has moved keeps its place in
+        // the order of measurements.
         let mut turns: BTreeMap<GroupId, Instant> = BTreeMap::new();
         self.0.retain(|(log, start), entry| {
             let is_wanted = wanted.get(log).is_some_and(|wanted| wanted.starts.contains(start));

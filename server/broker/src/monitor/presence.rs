@@ -138,7 +138,8 @@ impl Presence {
             let is_due =
                 (has_won_election && (is_closed || responds)) || now - peer.since >= CONFIRM_AFTER;
             peer.state = if is_closed && is_due {
-                // Isolation closes all connections together, so a single close is the peer's fault.
+                // If this node were isolated, all its connections would close together. A single
+                // closed connection is therefore the peer's fault.
                 let is_confirmed = !contact.is_connected && (has_majority || is_only_suspect);
                 facts.push((from, down(is_confirmed)));
                 if is_confirmed { State::Down { is_closed } } else { State::Unknown }

@@ -138,8 +138,8 @@ impl SlowRequests {
         };
         let view = describe();
         let (stage, stage_time) = breakdown.dominant_stage();
-        // A wait for another broker has no stage of its own, or shows only that there was no leader
-        // or no quorum.
+        // These stages can hide a wait for another broker, which has no stage of its own or shows
+        // only as a missing leader or quorum. Name the outage as the cause in that case.
         let may_await_broker = stage == OTHER
             || [Stage::Serve, Stage::Leader, Stage::Confirm].map(Stage::name).contains(&stage);
         let cause = stages.cause().or_else(|| may_await_broker.then(outage).flatten());

@@ -15,7 +15,8 @@ pub(super) fn plan(projection: &mut Projection<'_>) {
     let Projection { image, snapshot, .. } = *projection;
     let mut moves: Vec<(GroupId, &Move)> = image.moves().collect();
     moves.retain(|(group, it)| it.cause != MoveCause::Operator && snapshot.has_quorum(*group));
-    // If only some of the moves to a disk must end, the repairs and the small logs continue.
+    // Consider repairs and small logs last, so that they continue if only some of the moves to a
+    // disk must be abandoned.
     moves.sort_by_key(|(group, it)| {
         (it.cause == MoveCause::Repair, Reverse(snapshot.bytes(*group)))
     });

@@ -107,7 +107,8 @@ pub(super) fn plan(projection: &mut Projection<'_>) {
     {
         balancer.move_replica(replica, from, to);
     }
-    // The topics that cause an imbalance give up leaders first, so that an even topic stays so.
+    // Move leaders of the topics that cause the imbalance first, so that balanced topics stay
+    // balanced.
     groups.retain(|group| !balancer.balance_leader(*group, true));
     for group in groups {
         balancer.balance_leader(group, false);

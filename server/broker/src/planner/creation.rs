@@ -110,7 +110,8 @@ fn place_on_fittest(
         .map(|it| it.id)
         .filter(|node| fitness(image, snapshot, *node) == Fitness::Fit)
         .collect();
-    // A tight disk still works, so avoiding it is worth neither a rack nor uneven leaders.
+    // A tight disk still works, so avoid it only if that costs no rack and leaves enough brokers to
+    // spread the leaders evenly.
     let is_dispensable = |node| {
         let rack = image.rack_of(node);
         fit.len() >= new.factor && fit.iter().any(|other| image.rack_of(*other) == rack)
@@ -135,7 +136,7 @@ fn place_on_fittest(
     };
     candidates.retain(|broker| fitness(broker.node) <= worst);
     for broker in &mut candidates {
-        // The placement uses such brokers last, and not as leaders.
+        // The placement uses brokers that are marked full last, and not as leaders.
         broker.is_full = fitness(broker.node) == worst;
     }
     let mut placement =

@@ -311,7 +311,8 @@ impl<'a> Projection<'a> {
 
     /// Checks that a group may move for spread, relief or balance.
     pub(super) fn check_movable(&self, group: GroupId) -> Result<(), Obstacle> {
-        // Such a replica may be damaged or differ, and a move would delay its replacement.
+        // A replica that lags without a visible cause may be damaged or differ from the others, and
+        // a move would delay its replacement.
         let lags_without_cause = |node: &NodeId| {
             let broker = self.snapshot.broker(*node);
             broker.condition == Condition::Up

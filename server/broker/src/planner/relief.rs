@@ -65,7 +65,8 @@ impl Source {
 
     fn has_next(&self, projection: &Projection<'_>) -> bool {
         let excess = excess_bytes(projection, self.node);
-        // Small logs free no space, but they must leave a full disk to accept records again.
+        // Small logs free almost no space, so move them only off a full disk, where they cannot
+        // accept records.
         let is_useful = self.is_full || self.untried_bytes >= excess / NEGLIGIBLE_DIVISOR;
         excess > 0 && !self.untried.is_empty() && is_useful
     }

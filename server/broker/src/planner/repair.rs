@@ -71,7 +71,8 @@ fn place(
     purpose: Purpose,
     reason: Reason,
 ) {
-    // An operator follows a decommission in the list of moves, so its move starts and waits.
+    // Start a decommission's move even without a quorum, because the operator tracks the
+    // decommission in the list of moves.
     let chosen = if projection.snapshot.has_quorum(group) || reason == Reason::Decommission {
         projection.choose(group, from, purpose, |_| true)
     } else {
@@ -100,7 +101,8 @@ fn replicate(projection: &mut Projection<'_>, group: GroupId, position: usize) {
         match projection.choose(group, None, Purpose::Repair, |_| true) {
             Ok(to) => projection.assign(group, None, to),
             Err(obstacle) => {
-                // Health has its own warning for coordinators.
+                // Record no obstacle for a coordinator, because the health report has its own
+                // warning for it.
                 if !is_coordinator {
                     projection.record_unmet(reason, obstacle, projection.snapshot.bytes(group));
                 }

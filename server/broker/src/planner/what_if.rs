@@ -69,7 +69,7 @@ fn after_failure(image: &Image, snapshot: &Snapshot, failing: &[NodeId]) -> Snap
     for placement in placements(image) {
         let log = after.logs.entry(placement.group).or_default();
         log.in_sync.retain(survives);
-        // A lagging replica can vote, and then catches up.
+        // Count lagging replicas too, because they can vote and then catch up.
         let voting = placement.replicas.iter().filter(|node| {
             survives(node) && !snapshot.broker(**node).failed.contains(&placement.group)
         });

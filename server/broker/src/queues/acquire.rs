@@ -202,7 +202,8 @@ impl Queues {
             let result = if is_first {
                 locking.await
             } else {
-                // A slow read is no failure: the receiver gets what was locked by then.
+                // Do not fail on a slow read: the receiver gets the records that were locked by the
+                // cutoff.
                 tokio::select! {
                     biased;
                     locked = timeout_at(acquisition.cutoff, locking) => locked.unwrap_or(Ok(())),
@@ -220,8 +221,8 @@ impl Queues {
             };
             acquisition.replicate(locks, until_ms);
 
-            // A partition that always commits after the cutoff would starve beside faster ones, so
-            // it gets a turn alone.
+            // Serve a slow partition alone. One that always commits after the cutoff would
+            // otherwise be starved by faster ones.
             if is_first && leader.was_too_slow.swap(false, Ordering::Relaxed) {
                 break;
             }
@@ -291,7 +292,8 @@ impl Queues {
                 Err(NotServed::Failed(error)) if error.kind == ErrorKind::Busy => {
                     return Err(error.into());
                 }
-                // An evicted record that cannot be read holds back no other record.
+                // Skip an evicted record that cannot be read, so that it does not block other
+                // records.
                 Err(error @ NotServed::Failed(_)) if offset < leader.log.local_start() => {
                     result = Err(error);
                     unreadable.push(if unreadable.len() < UNREADABLE_MAX {
@@ -300,7 +302,7 @@ impl Queues {
                         0..leader.log.local_start()
                     });
                 }
-                // Nor does a lost one.
+                // Skip a lost record, so that it does not block other records.
                 Err(NotServed::Failed(error)) if unreadable.len() < UNREADABLE_MAX => {
                     let lost = error.details.lost.clone().filter(|it| it.contains(&offset));
                     let Some(lost) = lost else { return Err(error.into()) };
@@ -360,8 +362,8 @@ impl<'a> Acquisition<'a> {
             awaited.push((locks, committed));
         }
 
-        // No record is handed out before the last wait, so a cancelled receiver takes all of them
-        // back.
+        // Hand out records only after the last wait, so that cancelling the receiver takes all
+        // deliveries back.
         let mut outcomes: Vec<_> =
             self.failed.into_iter().map(|(group, error)| (group, Err(error))).collect();
         for (locks, committed) in awaited {

@@ -132,7 +132,8 @@ impl Call for Settle {
     /// A refusal covers only its own attempt. An earlier one may have ended the lock, or may arrive
     /// after a redrive and acknowledge the record that is dead now.
     fn qualify_reply(&self, statuses: &mut Self::Reply) {
-        // No extension brings a lost lock back, and its worker needs to know that.
+        // Keep `LockLost` for an extension, because no attempt can restore a lost lock and the
+        // worker needs to know that.
         if matches!(self.disposition, Disposition::Extend { .. }) {
             return;
         }

@@ -224,7 +224,7 @@ impl Queues {
                 letter.record = Err(Omission::TooLarge);
                 self.append_letter(topic, &letter).await?;
             }
-            // An earlier attempt has stored the letter, when its record was still there.
+            // An earlier attempt stored the letter while the original record still existed.
             Err(error) if error.kind == ErrorKind::KeyReused => return Ok(()),
             result => result?,
         }

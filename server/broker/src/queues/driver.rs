@@ -23,7 +23,8 @@ impl Queues {
         let _close = leader.closed.drop_guard_ref();
         let mut roles = leader.replica.watch_role();
         let work = async {
-            // Dropping first bounds the number of cursors in the partition's checkpoint.
+            // Drop old cursors first, which bounds the number of cursors in the partition's
+            // checkpoint.
             Box::pin(self.drop_old_cursors(&leader.replica)).await;
             tokio::join!(
                 replicate(&leader),
@@ -52,7 +53,7 @@ async fn replicate(leader: &QueueLeader) {
         } else {
             leader.changed.notified().await;
         }
-        // Requests that are ready to run join the next update.
+        // Yield, so that requests that are ready to run add their changes to the next update.
         tokio::task::yield_now().await;
     }
 }

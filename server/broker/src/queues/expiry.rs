@@ -34,7 +34,7 @@ impl Queues {
                 Err(error @ PartitionReadError::Tier(_)) if !leader.log.has_lost(&offsets) => {
                     return Err(self.router.read_error(&leader.target, error));
                 }
-                // No retry can read these records, so only their upper bound is known.
+                // No retry can read these records, so use the number of offsets as an upper bound.
                 Err(_) => offsets.end - offsets.start,
             };
             leader.update(|dispatcher, _| dispatcher.count_expired(&offsets, records));

@@ -292,7 +292,8 @@ impl Serve<MarkJobs> for Queues {
             };
             offsets.iter().copied().zip(offsets.iter().copied().map(status)).collect()
         });
-        // A status may also rest on earlier changes, such as a delivery or a first attempt.
+        // Wait for all pending changes to commit, because a status may also depend on an earlier
+        // one, such as a delivery or this request's first attempt.
         leader.commit_decisions().wait(deadline).await?;
         Ok(statuses)
     }

@@ -304,7 +304,7 @@ impl QueueLeader {
         unread.records = records;
         unread.too_recent = self.count_too_recent(&unread.offsets).await.max(scheduled);
         let log_start = self.replica.watermark().log_start.get();
-        // After a trim, the count includes records that have expired.
+        // Discard the count if the log was trimmed meanwhile, because it includes expired records.
         if log_start <= unread.offsets.start {
             self.state.lock().dispatcher.set_unread(unread);
         }

@@ -74,7 +74,8 @@ impl Letter {
             let suffix = name.strip_prefix(HEADER_PREFIX);
             suffix.is_none_or(|it| has_origin && ORIGIN_HEADERS.contains(&it))
         });
-        // A job that ran early must not wait for its time in a queue that reads the letters.
+        // Drop a delivery time in the future, so that a job that ran early is not delayed in a
+        // queue that reads the dead letters.
         if record.is_some_and(|it| it.arrival().due_ms > Some(self.timestamp)) {
             headers.retain(|(name, _)| *name != DELIVER_AT_HEADER);
         }

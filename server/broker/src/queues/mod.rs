@@ -110,7 +110,8 @@ impl Queues {
         groups: Arc<ConsumerGroups>,
         tasks: Tasks,
     ) -> Arc<Self> {
-        // A receiver that finds no cached chunk reads and decodes it again, so chunks come first.
+        // Budget the read-ahead chunks first, because a receiver that finds no cached chunk must
+        // read and decode it again.
         let memory = replicas.node_memory().budgets.queue_caches;
         let read_ahead = reader::READ_AHEAD_BYTES_MAX.min(memory / 2);
         let upcoming = upcoming::NODE_BYTES_MAX.min((memory - read_ahead) / 3);
@@ -124,7 +125,7 @@ impl Queues {
             watchers: Mutex::default(),
             read_ahead: Arc::new(Semaphore::new(read_ahead)),
             upcoming: Arc::new(Semaphore::new(upcoming)),
-            // A MiB holds 40,000 jobs. Any others are read for each request.
+            // One MiB indexes 40,000 jobs. Jobs that do not fit are read for each request.
             job_indexes: Arc::new(Semaphore::new(memory - read_ahead - upcoming)),
             decompressions: Arc::new(Semaphore::new(reader::DECOMPRESSIONS_MAX)),
             dead_letter_writers: Semaphore::new(dead_letters::WRITERS_MAX),
@@ -143,8 +144,8 @@ impl Queues {
     /// Returns the leader of a queue in the partition of `group`, which this node must lead.
     pub fn leader(&self, name: &str, group: GroupId) -> Result<Arc<QueueLeader>, NotServed> {
         let replica = self.router.node().group(group).ok_or_else(NotServed::no_leader)?;
-        // The lock covers the role and the image, so that a leader which was removed for either is
-        // never started again.
+        // Read the role and the image under the lock, so that a queue leader that was removed after
+        // a change of either is never started again.
         let mut leaders = self.leaders.lock();
         let Role::Leading { term } = replica.role() else {
             return Err(self.router.not_leader(replica.leader()));
@@ -163,7 +164,8 @@ impl Queues {
             leader.refresh(queue, topic);
             return Ok(Arc::clone(leader));
         }
-        // A skewed clock would deliver scheduled jobs early. An elected leader soon reads another.
+        // Wait until the clocks are compared, because a skewed clock would deliver scheduled jobs
+        // early. An elected leader soon reads another broker's clock.
         if placement.replicas.len() > 1 && !self.cluster.has_compared_clocks() {
             return Err(NotServed::no_leader());
         }

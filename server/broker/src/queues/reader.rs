@@ -50,7 +50,7 @@ impl LogRecord {
 }
 
 pub(super) fn arrival_of<'a>(record: &RecordRef<'a>) -> Arrival<'a> {
-    // A header that was stored without being validated is no schedule.
+    // Treat an invalid delivery time as absent. Its header was stored without validation.
     let due_ms = delivery_time(record).unwrap_or(None);
     Arrival { key: record.key, timestamp: record.timestamp, due_ms }
 }
@@ -136,7 +136,7 @@ impl<'a> LogRead<'a> {
                 Error::new(ErrorKind::ReadTimedOut, message)
             })?;
             let decode = move || {
-                // The thread continues even if the request is cancelled.
+                // Hold the permit on the thread, which continues even if the request is cancelled.
                 let _permit = permit;
                 decode(batches)
             };
@@ -249,7 +249,8 @@ impl Reader {
         self.is_used = true;
         let Some(index) = self.chunks.iter().position(|(chunk, _)| chunk.offsets.contains(&offset))
         else {
-            // Records in the order of the log are cheaper to deliver from their own batches.
+            // Skip the copy when reading in log order, where it is cheaper to deliver records from
+            // their own batches.
             let copy = self.upcoming.get(offset).filter(|_| !self.continues_at(offset))?;
             let (chunk, _) = Chunk::decode(offset, vec![copy.clone()], &BTreeSet::new()).ok()?;
             return Some(Arc::new(chunk));

@@ -110,15 +110,16 @@ impl Round {
         if self.limits.is_exhausted() || now >= cutoff {
             return None;
         }
-        // The broker stops `REPLY_TIME` before the deadline, which is then the cutoff.
+        // Add `REPLY_TIME`, because the broker stops that long before the deadline and should stop
+        // at the cutoff.
         Some(deadline.min(cutoff + REPLY_TIME))
     }
 
     fn add_reply(&mut self, reply: AcquireReply, asked_at: Instant) {
         self.is_served |= reply.is_leader;
         self.has_failures |= reply.has_failures;
-        // The limits of an empty reply may be reduced by records that were locked and then taken
-        // back.
+        // Ignore the limits of an empty reply, because records that were locked and then taken back
+        // may have reduced them.
         if reply.acquired.is_empty() {
             return;
         }
@@ -184,7 +185,8 @@ impl Queues {
                 () = &mut interrupted => return result,
                 woken = timeout_at(wait_until, Box::pin(watch)) => woken.ok(),
             };
-            // An error from before the wait may no longer apply, so it takes one more attempt.
+            // After an error, make one more attempt, because the error may no longer apply after
+            // the wait.
             if woken.is_none() && result.is_ok() {
                 return result;
             }

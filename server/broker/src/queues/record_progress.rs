@@ -63,7 +63,7 @@ impl Serve<GetRecordProgress> for Queues {
             }
         }
         let Some(first) = leaders.first() else { return Ok(ProgressByQueue::default()) };
-        // Only the record itself has its delivery time.
+        // Read the record, because its delivery time is stored nowhere else.
         let stable = first.update(|_, end| (offset < end).then_some(offset)).into_iter().collect();
         let times = |record: &RecordRef<'_>| Some((record.timestamp, arrival_of(record).due_ms));
         let found = self.select_at(first, stable, deadline, times).await?.remove(&offset);

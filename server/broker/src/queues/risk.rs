@@ -74,7 +74,8 @@ impl Queues {
                     "the retention of topic {topic} may remove {jobs} of the scheduled jobs of queue {queue} before their time; raise its retention.ms or retention.bytes"
                 ));
             }
-            // No total has these jobs, because compaction can remove one before a queue reads it.
+            // Warn about compaction without a count, because it can remove a job before a queue
+            // reads it.
             let stored = TopicName::new(&topic).ok().and_then(|name| image.topic(&name).ok());
             if stored.is_some_and(|stored| stored.settings.cleaning().is_some()) {
                 warnings.push(format!(
@@ -183,7 +184,8 @@ impl Serve<GetSchedules> for Queues {
             let mut at_risk = 0;
             if call.counts_risks {
                 let count = Box::pin(self.count_endangered(&leader, backlog_deadline, deadline));
-                // Health reports a partition that cannot be read by itself.
+                // Ignore an error, because the health report lists an unreadable partition
+                // separately.
                 at_risk = count.await.unwrap_or(0);
             }
             let next_due_ms = leader.update(|dispatcher, _| dispatcher.next_due_ms());

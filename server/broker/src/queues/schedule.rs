@@ -19,7 +19,8 @@ impl Queues {
     /// Keeps the schedule of a leader current. It never returns.
     pub(super) async fn keep_schedule(&self, leader: &QueueLeader) {
         let mut compaction = leader.compactions.watch_progress();
-        // A previous leader may not have seen what this replica has removed.
+        // Start with a recount, because a previous leader may not have seen what compaction has
+        // removed from this replica.
         let mut is_compacted = true;
         loop {
             if is_compacted {

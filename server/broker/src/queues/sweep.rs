@@ -30,7 +30,8 @@ impl Queues {
                 for leader in
                     self.leaders_among(&queue.name, placements(&image, queue).map(|it| it.group))
                 {
-                    // Retention does not notify queues.
+                    // Update each leader periodically, because retention does not notify queues of
+                    // a trim.
                     leader.set_wall_clock(now_ms);
                     let start = leader.update(|dispatcher, _| dispatcher.start_offset());
                     leader.should_scan.notify_one();

@@ -106,8 +106,8 @@ pub(super) fn copy_wanted(
         let record = record?;
         if bytes < LEADER_BYTES_MAX && wanted.contains(&record.offset.cast_unsigned()) {
             let alone = batch.excerpt(record.offset, [&EncodedRecord::shared(&record)].into_iter());
-            // A batch of one record is its own excerpt. It may be compressed, and it shares the
-            // memory of its read.
+            // The excerpt of a one-record batch is that batch itself. Skip it if it is compressed,
+            // and copy it because it shares the memory of its read.
             if alone.compression() == Compression::None {
                 bytes += alone.bytes().len();
                 copies.push(RecordBatch::stored(Bytes::copy_from_slice(alone.bytes()))?);

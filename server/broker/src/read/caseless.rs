@@ -41,7 +41,7 @@ pub(super) fn fold_escaped(mut bytes: &[u8]) -> Option<Vec<u8>> {
 fn push_folded(to: &mut Vec<u8>, letter: char) {
     match letter {
         '\0'..='\x7f' => push(to, letter.to_ascii_lowercase()),
-        // Its lower case has a combining dot, which nobody types.
+        // The standard lower case of `İ` has a combining dot, which users do not type.
         'İ' => to.push(b'i'),
         // The upper case unites the variants of a letter, such as σ and ς, or ß and ss.
         _ => letter

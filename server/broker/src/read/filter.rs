@@ -227,7 +227,8 @@ impl RecordFilter {
                 .is_none_or(|text| contains(text, value) || contains(text, key))
             && self.json.as_ref().is_none_or(|field| {
                 value.is_some_and(|document| {
-                    // A tree would reject valid JSON, such as `1e400` or half of a surrogate pair.
+                    // Validate as a `RawValue`, because parsing into a `Value` would reject valid
+                    // JSON, such as `1e400` or half of a surrogate pair.
                     field.find_in(document).is_some_and(|found| self.has_value(field, found))
                         && serde_json::from_slice::<&RawValue>(document).is_ok()
                 })

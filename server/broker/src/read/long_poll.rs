@@ -31,8 +31,8 @@ pub async fn long_poll(
             break;
         }
         let rest = Fetch { from: FetchFrom::Offset(next_offset(&read)), wait, ..fetch.clone() };
-        // The holes are a valid result. A failure that persists is reported by the reader's next
-        // fetch.
+        // On an error, return the holes that were read so far. If the error persists, the reader's
+        // next fetch reports it.
         let Ok(mut rest) = replicas.read_from(source, rest, isolation).await else { break };
         let is_idle = rest.batches.is_empty();
         read.fetched.batches.append(&mut rest.fetched.batches);

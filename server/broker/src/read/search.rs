@@ -161,7 +161,8 @@ impl TopicSearch {
     /// Lets the search use the index of keys. The caller must match keys as they are stored, and
     /// not decode them.
     pub fn use_key_index(&mut self) {
-        // The index hides aborted and open records.
+        // Use the index only for committed reads, because it hides the records of aborted and open
+        // transactions.
         let key = self.filter.exact_key().filter(|_| self.isolation == Isolation::Committed);
         let key = key.map(Bytes::copy_from_slice);
         self.partitions.iter_mut().for_each(|scan| scan.indexed_key.clone_from(&key));
@@ -237,7 +238,8 @@ impl TopicSearch {
         self.totals.scanned_records +=
             if is_indexed { scan.next.saturating_sub(from) } else { matcher.scanned_records };
         self.totals.undecoded_records += matcher.undecoded_records;
-        // The batches after a page that ended early are read again.
+        // Do not count the batches after the end of the page, because the next step reads them
+        // again.
         let reached = fetched.batches.iter().filter(|it| it.base_offset().cast_unsigned() < next);
         let bytes = reached.map(|batch| batch.bytes().len()).sum::<usize>();
         self.totals.scanned_bytes += u64::try_from(bytes).unwrap_or(0);

@@ -76,7 +76,8 @@ impl<'a> TopicFetch<'a> {
                 && found.from < found.end(isolation)
             {
                 let mut fetch = fetch.clone();
-                // The earliest offset may be trimmed before it is read.
+                // Leave `Earliest` unresolved, because the resolved offset may be trimmed before it
+                // is read.
                 if fetch.from != FetchFrom::Earliest {
                     fetch.from = FetchFrom::Offset(found.from);
                 }
@@ -92,7 +93,8 @@ impl<'a> TopicFetch<'a> {
         while let Some((index, result)) = gather.next(&mut start).await {
             match &result {
                 Ok(found) => gather.add(found),
-                // The other partitions would wait as long. They keep their offsets.
+                // Stop reading, because the other partitions would wait just as long for memory.
+                // They still report their offsets.
                 Err(error) if error.kind == ErrorKind::Busy => {
                     if reads.iter().any(PartitionReadResult::has_records) {
                         break;

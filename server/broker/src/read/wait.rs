@@ -90,7 +90,8 @@ impl<'a> Wait<'a> {
 
     fn wake(&mut self, group: Vec<(SharedFetch, Option<PartitionRead>)>) {
         let (mut quiet, mut woken) = (Vec::new(), Vec::new());
-        // An empty result tells a reader that the wait is over, so none precedes a woken one.
+        // Return empty results only if no partition was woken, because an empty result tells the
+        // reader that the wait is over.
         let has_expired = self.time_left().is_zero() && group.iter().all(|it| it.1.is_some());
         for (shared, read) in group {
             match read {

@@ -108,7 +108,8 @@ impl Context<'_> {
             Finding::Damaged(_) => (String::new(), "the next attempt to heal it".into(), None),
             Finding::Doubtful { silent, .. } if !silent.is_empty() => {
                 let holders = format!("node {}", list(silent, " or "));
-                // An offline command cannot see that this replica counts towards no quorum.
+                // Name this node as damaged, because an offline command cannot see that its replica
+                // counts towards no quorum.
                 let abstains = format!(" --damaged {}", self.node);
                 let consent = self.without(silent, if self.is_metadata() { &abstains } else { "" });
                 (format!(", and {holders} may have them"), holders, consent)
@@ -192,7 +193,8 @@ impl Context<'_> {
                 return self.recover("--damaged NODES", "the changes in those entries".to_owned());
             }
         };
-        // A hole without offsets had commands or a pack, which are never uploaded.
+        // Keep the holes without offsets, because they held commands or a pack, which are never
+        // uploaded.
         let mut lost = damage.clone();
         lost.holes.retain(|it| it.offsets.is_empty() || it.offsets.end.get() > self.uploaded_end);
         let (offset, loses) = match lost.runs().first() {

@@ -42,7 +42,8 @@ impl Repairs {
         let mut silent: Vec<NodeId> = silent.map(|(node, _)| *node).collect();
         silent.sort_unstable();
         let leader = replies.iter().flatten().flatten().find_map(|Diagnosed(_, leader)| *leader);
-        // A leader needs no operator to replace a minority. Only some brokers vote on the metadata.
+        // The operator is needed only without a leader, because a leader replaces a minority
+        // itself. Cap the metadata group's count, because only some brokers are its voters.
         let voters =
             if group == METADATA_GROUP { candidates.len().min(3) } else { candidates.len() };
         let is_stuck = leader.is_none() && 2 * silent.len() >= voters;
@@ -78,7 +79,8 @@ impl Repairs {
         };
         let replicas = candidates.iter().zip(replies).map(diagnose).collect();
         let mut diagnosis = Diagnosis::new(log.to_owned(), leader.map(|node| node.0), replicas);
-        // A recovery of partitions needs a controller.
+        // Without a controller, advise on the metadata first, because recovering a partition needs
+        // one.
         if leader.is_none() && group != METADATA_GROUP && self.cluster.controller().is_none() {
             let metadata = self.diagnose(METADATA_LOG).await?;
             diagnosis.next = metadata.next.filter(|it| it.command.is_some()).or(diagnosis.next);
@@ -112,7 +114,7 @@ impl Diagnoses for Repairs {
     fn of_damage(&self, group: GroupId) -> Option<Advice> {
         let (damage, awaited) = self.healing.wait_of(group)?;
         let mut advice = self.advise(group, |it| it.on_damage(&damage, &awaited));
-        // A lost pack has records, although its entry takes no offsets.
+        // A hole without offsets may be a lost pack, which has records. Name those in the advice.
         let may_be_pack = damage.holes.first().is_some_and(|hole| hole.offsets.is_empty());
         if let Some((part, reason)) = self.router.find_loss(group, None)
             && may_be_pack

@@ -119,7 +119,8 @@ pub(super) fn plan(facts: &Facts) -> Step {
     let replaced = end.filter(|_| facts.is_end_replaced);
     let hole = match facts.cut {
         Cut::Never => None,
-        // Without a holder, the entries are lost, which must be reported instead.
+        // Cut only if another replica holds the entries. Otherwise they are lost, which must be
+        // reported.
         Cut::AtEnd => end.filter(|_| !holders.is_empty()),
         Cut::Anywhere => damage.holes.first().map(|hole| hole.entries.start),
     };
@@ -202,7 +203,8 @@ fn floor_of_tail(facts: &Facts, durable: Index) -> Result<Position, Vec<NodeId>>
     }
     if let Some((floor, voters, has_accepted_loss)) = whole.iter().copied().max() {
         let meets_every_quorum = 2 * whole.len() >= voters;
-        // Lost tails may be longer than any replica knows, so only consent replaces a quorum.
+        // Without a quorum of intact logs, require that the loss was accepted, because lost tails
+        // may be longer than any replica knows.
         let is_accepted =
             has_accepted_loss && Some(floor) >= newest && floor.index.next() >= durable;
         if meets_every_quorum || is_accepted {

@@ -44,7 +44,8 @@ pub(super) fn common_end(own: &Outline, other: &Outline) -> Index {
 /// Returns whether the entry that `other` has at `position` is the one that `own` had there. Raft
 /// never notices a repair with such entries, which therefore needs neither a leader nor a quorum.
 pub(super) fn is_same_entry(own: &Outline, other: &Outline, position: Position) -> bool {
-    // The other log may have been truncated since its outline was taken.
+    // Check the term against the outline, because the other log may have been truncated since the
+    // outline was taken.
     let term = other.terms.iter().find(|(_, last)| *last >= position.index).map(|(term, _)| *term);
     position.index < common_end(own, other) && term == Some(position.term)
 }
@@ -62,7 +63,8 @@ pub(super) fn record_offsets(StoredEntry { header, payload }: &StoredEntry) -> R
     if !pack::is_pack(header.kind, payload) {
         return header.base_offset.get()..header.next_offset().get();
     }
-    // Compaction drops the first batches of a pack, so it stands for every offset before its end.
+    // Assume that a pack covers every offset before its end, because compaction drops its first
+    // batches.
     let last = pack::decode(payload).ok().and_then(|mut batches| batches.pop());
     0..last.map_or(u64::MAX, |batch| batch.next_offset().cast_unsigned())
 }
@@ -74,14 +76,16 @@ pub(super) fn is_source(
     (source, receiver): (Member, Member),
     offsets: &Range<u64>,
 ) -> bool {
-    // The caller's metadata may predate the replica that was compared.
+    // Match later incarnations too, because the caller's metadata may predate the replica that was
+    // compared.
     let is_same = |listed: &Member, member: Member| {
         listed.node == member.node && listed.incarnation >= member.incarnation
     };
     let forbids = |Difference { subject, sides }: &Difference| {
         let side_of =
             |member| sides.iter().find(|it| it.members.iter().any(|it| is_same(it, member)));
-        // The entries of a replica with a wrong state are compared separately.
+        // Only a difference in records forbids a copy. The entries of a replica with a wrong state
+        // are compared separately.
         let (Subject::Records(differing), Some(side)) = (subject, side_of(source)) else {
             return false;
         };

@@ -113,7 +113,8 @@ impl Replicas {
                 KeyRefusal::Undecided(key) => return Err(undecided_key(&target.name, &key).into()),
                 KeyRefusal::Failed(error) => return Err(self.key_error(target, error)),
                 KeyRefusal::Mismatch { key, current } => {
-                    // A deposed leader may lack the record that the condition expects.
+                    // Confirm the leadership before reporting a mismatch, because a deposed leader
+                    // may lack the record that the condition expects.
                     let confirmed = keys.confirm(Freshness::Linearizable, deadline).await;
                     confirmed.map_err(|error| self.router.read_error(target, error))?;
                     if keys.leader_term() != Ok(term) {

@@ -204,8 +204,8 @@ impl Replicas {
                 continue;
             }
             match self.router.check_appended(target, outcome) {
-                // A write that waits for the abort has not been appended, whatever became of the
-                // markers.
+                // Report a retriable error, because the write that waits for the abort has not been
+                // appended, whatever became of the markers.
                 Err(NotServed::Failed(error)) => {
                     return Err(Error::new(ErrorKind::NotReady, error.message).into());
                 }
@@ -253,8 +253,8 @@ impl Serve<CopyTransactions> for Replicas {
         CopyTransactions(call): CopyTransactions,
         deadline: Instant,
     ) -> Result<LogEnds, NotServed> {
-        // The sweep goes by this node's metadata, and would abort the transactions of a claim that
-        // it does not have yet.
+        // Refuse until this node's metadata has the claim, because its sweep would otherwise abort
+        // the copied transactions.
         let (_, topic) = self.partition(target)?;
         if !self.router.image().origins().get(topic.id).is_some_and(Origin::is_guarded) {
             let message = format!("the leader of {} does not know of a claim", target.name);

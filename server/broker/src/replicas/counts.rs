@@ -133,7 +133,8 @@ impl Serve<CountRecords> for Replicas {
         let ranges = call.starts.iter().map(|start| ends.log_start.max(*start)..last_stable_offset);
         let records = match partition.count_records(ranges.collect()).await {
             Ok(records) => records,
-            // A purge has overtaken the count, and the caller's retry sees the new log start.
+            // A purge removed records during the count. Make the caller retry with the new log
+            // start.
             Err(_) if partition.local_ends().ends.log_start > ends.log_start => {
                 return Err(NotServed::no_leader());
             }

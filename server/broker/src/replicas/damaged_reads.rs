@@ -57,7 +57,8 @@ impl Replicas {
         };
         check_lost()?;
         let wait_until = deadline.min(Instant::now() + REPAIR_WAIT);
-        // A backup or a mirror relies on how far the leader itself has compacted.
+        // Do not read from peers for a backup or a mirror, which relies on how far the leader
+        // itself has compacted.
         if view != ReadView::COPIED {
             let (offsets, isolation) = (offsets.clone(), view.isolation);
             let call = ReadForLeader { offsets, bytes_max: call.bytes_max, isolation };
@@ -89,7 +90,8 @@ impl Replicas {
         let group = self.router.node().group(target.group)?;
         let differences = group.differences();
         for &peer in &image.placement(target.group)?.replicas {
-            // A follower refuses by itself only if it has learned that it is outvoted.
+            // Check the differences here too, because a follower refuses the read only if it has
+            // learned that it is outvoted.
             if peer != self.router.id()
                 && !differences.forbids_read(image.member(target.group, peer), &call.offsets)
                 && !self.router.node().is_silent(peer)

@@ -148,7 +148,8 @@ impl Replicas {
                 if let Some(group) = self.router.node().group(id)
                     && self.local_replica(id).is_some_and(|replica| lease.is_valid_for(&replica))
                 {
-                    // A long poll can outlast the request that it made when it began.
+                    // Renew the request for prompt commits, because a long poll can outlast the one
+                    // that it made when it began.
                     group.request_prompt_commits();
                     valid.push((id, lease.state));
                 } else {

@@ -70,8 +70,8 @@ impl Replicas {
                             call.from = FetchFrom::Offset(read.from);
                         }
                     }
-                    // The leader has waited for memory. Resolving `latest` again would skip
-                    // records.
+                    // Retry after the leader has waited for memory in vain. Do not retry `latest`,
+                    // because resolving it again would skip records.
                     Err(error)
                         if error.kind == ErrorKind::Busy
                             && sent_at.elapsed() >= ReadMemory::WAIT_MAX

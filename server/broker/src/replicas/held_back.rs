@@ -41,7 +41,7 @@ impl Replicas {
         let deadline = Instant::now() + LOOKUP_TIMEOUT;
         let mut held = Box::pin(self.ask_brokers(&placements, deadline)).await;
         held.sort_unstable_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-        // A deposed leader may respond as well.
+        // Deduplicate, because a deposed leader may report the same partition.
         held.dedup_by(|a, b| a.topic == b.topic && a.partition == b.partition);
         held
     }

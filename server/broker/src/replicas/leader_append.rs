@@ -70,8 +70,8 @@ impl Serve<AppendBatch> for Replicas {
         call: AppendBatch,
         deadline: Instant,
     ) -> Result<Produced, NotServed> {
-        // Only 0.6.0 sends this, while its metadata is behind, and a stamped attempt may have come
-        // first.
+        // Only version 0.6.0 sends a one-shot call, and only while its metadata is behind. Refuse
+        // the call, because a stamped attempt may have come first.
         if call.is_one_shot() {
             let message = "the feature level was raised during the request";
             return Err(Error::new(ErrorKind::NotReady, message).into());
@@ -238,7 +238,7 @@ impl Replicas {
         deadline: Instant,
     ) -> Result<(Offset, Term), NotServed> {
         let Some(sequenced) = batch else { return Err(rejection.into()) };
-        // Only the current leader knows all earlier attempts.
+        // Confirm the leadership, because only the current leader knows all earlier attempts.
         let ends =
             self.serve(target, GetTail { freshness: Freshness::Linearizable }, deadline).await?;
         let replicated = self.replicated(target.group).ok_or_else(NotServed::no_leader)?;

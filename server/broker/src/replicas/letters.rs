@@ -277,7 +277,8 @@ impl Replicas {
             if append.proposal().is_some() {
                 queued.push(append);
             } else {
-                // A duplicate passes. A refusal ends the call before the next letter overtakes it.
+                // A duplicate counts as a success. A refusal ends the call here, so that the next
+                // letter cannot overtake the refused one.
                 self.finish_append(target, append)?;
             }
         }

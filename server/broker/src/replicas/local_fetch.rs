@@ -207,7 +207,8 @@ impl LocalFetch<'_> {
                         plan.reads.push((index, planned));
                     }
                 } else {
-                    // A read reports the failure, or has the leader serve it.
+                    // Planning failed. A direct read reports the error, or has the leader serve the
+                    // partition.
                     result = Box::pin(self.read(index, room, None)).await;
                 }
             }
@@ -229,7 +230,8 @@ impl LocalFetch<'_> {
         mut results: Vec<ReadResult>,
     ) -> Result<LocalFetched, Error> {
         if planned.len() > 1 {
-            // The client's limit covers all of these, so it has no reason to rotate them itself.
+            // Start at a random partition. The client's limit covers all planned reads, so the
+            // client has no reason to rotate them itself.
             let first = rand::random_range(0..planned.len());
             planned.rotate_left(first);
         }
@@ -257,7 +259,8 @@ impl LocalFetch<'_> {
                     *result = Box::pin(self.read(index, bytes_max, Some(loaded))).await;
                 }
                 Load::Streamed(streamed) => {
-                    // This confirms the leadership, and finds offsets that cover the batches.
+                    // An empty read confirms the leadership, and returns offsets that cover the
+                    // streamed batches.
                     *result = Box::pin(self.read(index, 0, None)).await;
                     if result.as_ref().is_ok_and(|found| found.batches.is_empty()) {
                         backlogs

@@ -71,7 +71,8 @@ async fn first_record(
     known: Option<TimedRecord>,
 ) -> Option<TimedRecord> {
     let stable = partition.local_ends();
-    // No record can have appeared before the known one, but that may have been removed.
+    // Start at the known record, because no earlier one can have appeared. Search anyway, because
+    // it may have been removed.
     let start = known.map_or(start, |known| known.offset).max(stable.ends.log_start);
     let readable = start..stable.last_stable_offset;
     if readable.is_empty() {

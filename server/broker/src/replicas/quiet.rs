@@ -87,7 +87,7 @@ impl Replicas {
                 None => alone.push(index),
             }
         }
-        // A leader's only partition takes one call instead of two if it is read directly.
+        // Read a leader's only partition directly, which takes one call instead of two.
         let (groups, single): (Vec<_>, Vec<_>) =
             by_leader.into_values().partition(|it| it.len() > 1);
         alone.extend(single.into_iter().flatten().map(|shared| shared.index));

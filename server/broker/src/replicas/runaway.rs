@@ -64,7 +64,8 @@ impl TopicGrowth {
 
     fn record(&mut self, size: TopicSize, Headroom { left, margin }: Headroom) {
         let previous = std::mem::replace(&mut self.size, size);
-        // A replica that arrives or leaves is not the work of producers or retention.
+        // Ignore the change in size when a replica arrives or leaves, because neither producers nor
+        // retention caused it.
         let before = if previous.replicas == size.replicas { previous.bytes } else { size.bytes };
         let grown = size.bytes.saturating_sub(before);
         let shrunk = before.saturating_sub(size.bytes);
@@ -77,7 +78,7 @@ impl TopicGrowth {
             }
         } else {
             self.recent = (self.recent + grown.saturating_sub(self.credit)).saturating_sub(shrunk);
-            // With unlimited credit, one large trim would hide a later runaway.
+            // Cap the credit, or one large trim would hide a later runaway.
             self.credit = (self.credit + shrunk).saturating_sub(grown).min(margin / 2);
         }
     }
@@ -100,7 +101,8 @@ impl Growth {
             self.0.entry(*id).or_default().record(*size, headroom);
         }
         if self.runaway_count() < runaways {
-            // The others have grown fastest only because the readmitted topic could not.
+            // Forget the recent growth after a readmission. The other topics grew fastest only
+            // because the readmitted one was rejected.
             self.decay(0);
         }
         self.reject_runaways(headroom);
@@ -114,8 +116,8 @@ impl Growth {
     fn reject_runaways(&mut self, Headroom { left, margin }: Headroom) {
         let (rejected, mut admitted): (Vec<_>, Vec<_>) =
             self.0.values_mut().partition(|topic| topic.is_runaway());
-        // The space that a rejection has saved is meant to be used by the remaining topics. The
-        // busiest of them yields only later, and only to a topic that is being written.
+        // The remaining topics are meant to use the space that a rejection has saved. A further
+        // rejection therefore needs a fuller disk, and another topic that is being written.
         let is_first = rejected.is_empty();
         admitted.retain(|topic| is_first || topic.added > 0);
         if margin == 0 || left >= margin / if is_first { 2 } else { 4 } || admitted.len() < 2 {

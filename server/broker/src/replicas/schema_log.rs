@@ -177,7 +177,7 @@ impl Replicas {
     ) -> Result<(), Error> {
         let image = self.router.image();
         let Some((_, _, topic, placement)) = image.group(group) else { return Ok(()) };
-        // The offsets of a mirror belong to its source.
+        // Do not append the gap to a mirror, because its source assigns its offsets.
         let origin = image.origins().get(topic.id);
         let is_mirror = origin.is_some_and(|it| it.kind == CopyKind::Mirror && it.is_guarded());
         if !topic.settings.is_registry() || is_mirror {
@@ -220,8 +220,8 @@ impl Replicas {
     /// Keeps the catalog up to date. Runs for the lifetime of the broker.
     pub(crate) async fn follow_schemas(self: Arc<Self>) {
         let mut images = self.router.images();
-        // A topic of that name may hold anything, so a node reads another writer's topic only once
-        // it is asked to.
+        // A topic with the registry's name may hold anything, so read it only if it is marked as
+        // the registry or a request needs the catalog.
         let is_owned = |image: &Arc<Image>| {
             image.topic(&topic_name()).is_ok_and(|topic| topic.settings.is_registry())
         };

@@ -445,7 +445,8 @@ impl Router {
         let budget = deadline.saturating_duration_since(now);
         let is_long_poll = !wait.is_zero();
         let envelope = Envelope { to, kind, is_cancellable, budget };
-        // A call that cannot be repeated runs on after its attempt, and the retry waits for it.
+        // Give a call that cannot be repeated the whole budget, because it keeps running after its
+        // attempt times out, and the retry waits for it.
         let budget = if is_once { total_budget } else { budget };
         let context = CallContext { budget, trace: stages::sampled_trace_id() };
         let body = call.encode(context, permit);

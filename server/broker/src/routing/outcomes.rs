@@ -47,7 +47,7 @@ impl Router {
     /// Converts the rejection of a read from the group of `target` to an error or a redirect.
     pub(crate) fn read_error(&self, target: &Target, error: PartitionReadError) -> NotServed {
         match error {
-            // No other replica can do better, and this one is intact.
+            // Do not redirect, because this replica is intact and the others use the same tier.
             PartitionReadError::Tier(error) => {
                 let error = Error::new(ErrorKind::NotReady, format!("{}: {error}", target.name));
                 error.with_cause(ErrorCause::TieredStorage).into()

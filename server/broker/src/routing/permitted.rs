@@ -85,7 +85,8 @@ impl Serve<GetPermit> for Router {
             }
             Some(_) => Effect::Unknown,
         };
-        // The permit expires with the attempt, which also protects the retry of a client.
+        // The permit expires with the attempt, so a stalled call cannot start after a client's
+        // retry either.
         let number = self.permits.issue(Instant::now() + lifetime);
         let term = role.map_or(0, |role| role.term().get());
         Ok(Granted { permit: Permit { issuer: self.id(), term, number }, previous })

@@ -39,7 +39,8 @@ pub(super) fn pending(
     let counted = counted.map(|(kind, count)| format!("{kind}-{count}"));
     let sources: BTreeSet<_> = image.origins().iter().map(|(_, it)| it.source_cluster).collect();
     let copies = sources.iter().map(|cluster| format!("copy-{cluster}"));
-    // With the id of the topic, the headers that a copy inherits do not count for it.
+    // Append the topic's id, so that the headers that a copy inherits from its source do not mark
+    // the copy's rollbacks as handled.
     let names = counted.chain(copies).map(|name| format!("{name}@{}", registry.id));
     names.filter(|name| !handled.contains(name)).take(NAMED_MAX).collect()
 }

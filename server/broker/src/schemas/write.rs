@@ -129,7 +129,7 @@ impl Schemas {
         };
         match self.cluster.create_topic(topic, deadline).await {
             Err(error) if error.kind != ErrorKind::TopicExists => Err(error),
-            // The read waits until this node knows the topic.
+            // Read the catalog, which waits until this node knows the topic.
             Ok(_) | Err(_) => self.current(deadline).await.map(drop),
         }
     }
@@ -214,7 +214,8 @@ impl Serve<ChangeSchemas> for Schemas {
             if records.is_empty() {
                 return Ok(Verdict(Ok(outcome)));
             }
-            // Only a record with a new id makes the skip durable.
+            // Leave the rollbacks pending unless a new id was registered, because only such a
+            // record makes the skip durable.
             if !matches!(outcome, ChangeOutcome::Registered { id, .. } if id > skipped) {
                 rollbacks.clear();
             }

@@ -20,7 +20,7 @@ const UNKNOWN_MAX: usize = 20;
 
 impl Tiering {
     pub(super) async fn keep_removing_topics(&self) {
-        // When this node has marked each deleted topic.
+        // The time at which this node marked each deleted topic in the location.
         let mut marked = BTreeMap::<Uuid, Instant>::new();
         let mut swept_at = Instant::now();
         let mut has_listed = false;
@@ -141,7 +141,8 @@ impl Tiering {
             let last = names.iter().filter_map(|name| name.parse::<u32>().ok()).max();
             partitions.extend(last.map(|last| (*id, last, format!("{manifests}/{last}"))));
         }
-        // After the listing, the metadata has every topic that it shows, or its deletion.
+        // Refresh the metadata after the listing, so that it has every listed topic or its
+        // deletion.
         if self.replicas.await_current_metadata(super::leader::deadline()).await.is_err() {
             return Ok(Vec::new());
         }

@@ -115,7 +115,7 @@ impl Tiering {
             let reason = format!("{missing}; to give them up anyway, force the discard");
             return Err(needs_force(&reason).into());
         }
-        // In a wrong location, every object is missing.
+        // Check the location first, because every object appears to be missing in a wrong one.
         let reached = self.check_location().await;
         reached.map_err(|error| {
             refusal(ErrorKind::NotReady, &format!("{MESSAGE_PREFIX}{error}"))
@@ -137,7 +137,8 @@ impl Tiering {
                 format!("{DISCARDS_MAX} ranges are discarded already; trim the partition instead");
             return Err(refusal(ErrorKind::IllegalState, &reason).into());
         }
-        // The rest of an object that is evicted only in part is still local.
+        // Discard only the evicted offsets, because the rest of a partly evicted object is still
+        // local.
         let offsets = lost.start..lost.end.min(local_start);
         if partition
             .change_tier(&tier, TierChange::Discard { offsets: offsets.clone() }, deadline)

@@ -54,7 +54,8 @@ impl Fingerprint {
         let directory = path.metadata()?;
         let is_container = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some()
             || ["/.dockerenv", "/run/.containerenv"].iter().any(|it| Path::new(it).exists());
-        // A container may restart on any machine, and its image may have an id of its own.
+        // Ignore the machine id in a container, which may restart on any machine and whose image
+        // may have an id of its own.
         let machine = protocol::text::read("/etc/machine-id").ok().filter(|_| !is_container);
         Ok(Self {
             path: path.into_os_string().into_vec(),

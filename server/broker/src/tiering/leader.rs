@@ -151,7 +151,8 @@ impl Tiering {
         };
         let tier = partition.tier().snapshot();
         let start = group.watermark().log_start.get();
-        // The tier would begin with offsets that this replica cannot upload.
+        // Require the log start, or the tier would begin with offsets that this replica cannot
+        // upload.
         if !partition.is_leader() || !group.has_log_start() {
             return Step::Abandoned(Unconfirmed::NotCommitted);
         }
@@ -163,7 +164,8 @@ impl Tiering {
 
     /// Deletes the records that only the tier has, and then ends it.
     async fn end(&self, partition: &Partition) -> Step {
-        // The snapshot precedes the confirmation, so the command fails if the tier changes later.
+        // Take the snapshot before the confirmation, so that the command fails if the tier changes
+        // later.
         let tier = partition.tier().snapshot();
         if !self.is_current(partition, None).await {
             return Step::Abandoned(Unconfirmed::Outdated);
@@ -172,7 +174,8 @@ impl Tiering {
         if partition.raft_group().missing_records().is_some_and(|it| !it.is_lost_everywhere()) {
             return Step::Idle;
         }
-        // After a recovery, the log may begin above the last eviction that it has applied.
+        // Include the local log's first offset, because after a recovery the log may begin above
+        // the last eviction that it has applied.
         let below = tier.evicted.max(partition.raft_group().log().first_offset().get());
         if below <= tier.start {
             return propose(partition, &tier, TierChange::End).await;
@@ -216,9 +219,10 @@ impl Tiering {
         let paged = Box::pin(self.page(partition)).await;
         let uploaded = Box::pin(self.upload(partition, policy)).await;
         let described = Box::pin(self.describe(partition)).await;
-        // Eviction frees the disk even if nothing can be written.
+        // Evict even if the writes above failed, because eviction still frees the disk.
         let evicted = Box::pin(self.evict(partition, policy)).await;
-        // A page that cannot be read must not slow the others down to one step in each check.
+        // Ignore a paging error while uploads progress. An unreadable page would otherwise limit
+        // them to one step in each check.
         if uploaded.as_ref().is_ok_and(|step| *step == Step::Changed) && described.is_ok() {
             return evicted.and(uploaded);
         }
@@ -265,7 +269,7 @@ impl Tiering {
                     .put(&path, vec![contents.clone()])
                     .await
                     .map_err(TieringError::Upload)?;
-                // The page becomes the only list of its objects.
+                // Verify the page, because it becomes the only list of its objects.
                 let verified = self.remote().check_contents(&path, &contents).await;
                 verified.map_err(|cause| TieringError::Unreadable { path, cause })?;
                 change
@@ -287,7 +291,8 @@ impl Tiering {
     async fn upload(&self, partition: &Partition, policy: TierPolicy) -> StepResult {
         let tier = partition.tier().snapshot();
         let (sealed, _) = segments(partition).await?;
-        // An object carries the aborts of its batches, so their transactions must have ended.
+        // Upload only below the last stable offset, because an object lists the aborted
+        // transactions of its batches.
         let mut stable = partition.local_ends().last_stable_offset;
         if planted!(UploadPastLso) {
             stable = partition.local_ends().ends.high_watermark;
@@ -331,20 +336,23 @@ impl Tiering {
         let tier = partition.tier().snapshot();
         let watermark = partition.raft_group().watermark();
         let start = tier.evicted.max(watermark.log_start.get());
-        // On a low disk, uploaded records are only a cache. A topic whose uploads are stopped keeps
-        // them, because its tier may be about to end, which deletes the evicted records.
+        // On a low disk, evict all uploaded records. Keep them if the topic's uploads are stopped,
+        // because its tier may be about to end, which deletes the evicted records.
         let needs_space =
             policy.uploads && self.replicas.is_on_low_disk(partition.raft_group().id());
-        // A hole that could not be healed leaves the log with its segment.
+        // Evict a segment with a hole that could not be healed, which removes the hole from the
+        // log.
         let unhealed = || self.cluster.diagnoses()?.of_damage(partition.raft_group().id());
         let damaged_below =
             damaged_below(partition, tier.end).filter(|_| policy.uploads && unhealed().is_some());
         let is_urgent = needs_space || damaged_below.is_some();
-        // With equal limits, retention deletes the records from both tiers at once.
+        // Equal limits need no eviction, because retention deletes the records from both tiers at
+        // once.
         if start >= tier.end || (policy.local_retention == policy.retention && !is_urgent) {
             return Ok(Step::Idle);
         }
-        // The objects may come from the wrong replica, and an eviction deletes every other copy.
+        // Do not evict while replicas differ. The objects may come from the wrong replica, and an
+        // eviction deletes every other copy.
         if !partition.raft_group().differences().is_empty() {
             return Ok(Step::Idle);
         }
@@ -363,13 +371,14 @@ impl Tiering {
         let Some(due) = due else {
             return Ok(Step::Idle);
         };
-        // In a wrong location every object is missing, and none may be retracted for that.
+        // Check the location first. In a wrong one every object appears to be missing, and would be
+        // retracted.
         self.check_location().await?;
         let mut below = start;
         let objects = tier.objects_from(start).iter().take(EVICTED_OBJECTS_MAX);
         for object in objects.take_while(|it| it.name.first < due.get() && it.page.is_none()) {
-            // This is the last moment at which a lost object can be uploaded again. Once a part of
-            // it is evicted, only the next part is read, or its last blocks would be read many
+            // Verify the object, because a lost one cannot be uploaded again after its eviction. If
+            // it is partly evicted, read only the next part, or its last blocks would be read many
             // times.
             let is_untouched = below <= tier.needed_from(object);
             let offsets = below..if is_untouched { object.name.next } else { due.get() };
@@ -379,7 +388,8 @@ impl Tiering {
                     return Err(TieringError::Unavailable(error));
                 }
                 Err(cause) => {
-                    // Retracting it repeats the upload, for which the log must have its records.
+                    // Retract the object so that it is uploaded again, if the log still has its
+                    // records.
                     let from = tier.needed_from(object);
                     if from >= partition.local_start() {
                         propose(partition, &tier, TierChange::Retract { from }).await;

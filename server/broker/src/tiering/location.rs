@@ -99,7 +99,8 @@ impl Tiering {
             drop(image);
             let checked = if is_used { self.check_ownership().await } else { Ok(false) };
             if matches!(checked, Ok(true)) {
-                // A copy of the directory must have the fingerprint once it refers to any object.
+                // Save the fingerprint now, so that any copy of the data directory that refers to
+                // an object has it too.
                 Box::pin(self.save_fingerprint()).await;
             }
             self.record_check(checked, is_needed);

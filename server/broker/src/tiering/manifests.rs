@@ -82,7 +82,8 @@ impl Tiering {
                 Err(error) => return Err(error),
             }
         }
-        // In this order, the list includes every manifest of its own history.
+        // Confirm the leadership after reading the manifest, so that the tier state below is at
+        // least as new as every manifest of its own history.
         let Ok(ends) = partition.log_ends(Freshness::Linearizable, deadline()).await else {
             return Ok(false);
         };
@@ -95,7 +96,8 @@ impl Tiering {
             }
             if let Some(revisions) = abandoned.filter(|it| !listing.abandoned.contains(it)) {
                 let path = format!("{directory}/{}", abandoned_file(&revisions));
-                // The time tells a restore which backups have the offsets of that history.
+                // Record the current time, from which a restore learns which backups have the
+                // offsets of the abandoned history.
                 let kept =
                     Manifest { written_ms: self.cluster.now_ms(), ..Manifest::clone(stored) };
                 let written = self.remote().put(&path, vec![kept.encode()]).await;
@@ -153,7 +155,7 @@ impl Tiering {
         let image = self.router.image();
         let (name, _, topic, _) = image.group(group.id())?;
         let state = self.replicas.replicated(group.id())?;
-        // The log start comes after the list, so that it is not below the start of the list.
+        // Read the log start after the object list, so that it is not below the start of the list.
         let tier = partition.tier().snapshot();
         let watermark = group.watermark();
         let transactions = state.transaction_history(watermark.high_watermark.get());

@@ -44,14 +44,16 @@ impl Tiering {
         loop {
             self.live.pause(moment_interval).await;
             if !self.is_location_usable() {
-                // A takeover may follow, which deletes the moments.
+                // Forget the last moment, because a takeover of the location may follow and delete
+                // it.
                 stored.clear();
             }
             let image = self.router.image();
             if !(self.is_keeper() && image.has_level(MOMENTS_LEVEL) && has_tiered_topic(&image)) {
                 continue;
             }
-            // This pauses no commit, so a cluster without transactions is never paused.
+            // Check for new commits without a barrier first, so that a cluster without transactions
+            // is never paused.
             let ends = Box::pin(transactions.gather_ends(&image)).await;
             let commits = tiered_commits(&image, &ends);
             let Some(commits) = commits.filter(|it| !it.is_empty() && *it != stored) else {

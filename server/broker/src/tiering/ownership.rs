@@ -192,7 +192,8 @@ impl Tiering {
                 verdict = Err(TieringError::Outdated);
             } else if Box::pin(self.replicas.await_current_metadata(deadline())).await.is_ok() {
                 let after = self.router.image();
-                // A slow read may return a generation that the cluster has left behind since.
+                // A lower generation is no sign of another cluster, because this cluster may have
+                // advanced during a slow read.
                 verdict = match after.tier_location().owns(generation) {
                     false if number >= after.tier_location().number() => {
                         Err(TieringError::Superseded)
@@ -298,7 +299,7 @@ impl Tiering {
         let (wait, has_changed, is_advancing) = {
             let ownership = &mut self.location.lock().ownership;
             ownership.observe(stored, after.tier_location().number());
-            // Damage is no sign of another cluster.
+            // A damaged generation file does not show that another cluster uses the location.
             ownership.has_changed &= !is_damaged;
             let is_advancing = ownership.committed.is_some_and(|(number, since)| {
                 Some(number) > ownership.baseline && since.elapsed() < period * STARTUP_PERIODS
@@ -322,7 +323,8 @@ impl Tiering {
                 format!("it takes {seconds} s more to see that no cluster uses the location");
             return Err(refusal(ErrorKind::NotReady, &reason));
         }
-        // They may be of a history whose offsets this cluster is going to reuse.
+        // Delete the stored moments, because they may belong to a history whose offsets this
+        // cluster is going to reuse.
         let deleted = Box::pin(self.delete_moments(<[i64]>::to_vec)).await;
         deleted.map_err(|error| refusal(ErrorKind::NotReady, &error))?;
         Box::pin(self.advance_generation(stored, TAKEOVER_STEP)).await?;

@@ -43,7 +43,7 @@ impl Tiering {
         if tiered.is_empty() {
             return Vec::new();
         }
-        // In a wrong location every partition would appear to be empty.
+        // Check the location first, because every partition appears to be empty in a wrong one.
         let failure = &self.check_location().await.err().map(|error| error.to_string());
         let reads =
             stream::iter(tiered).map(|((topic, number), name, survivor_end_offset)| async move {
@@ -68,7 +68,8 @@ impl Tiering {
             let manifest = self.read_manifest(&directory, name).await?;
             return Ok(manifest.ok_or(TieringError::Unavailable(ObjectError::Missing))?.tier.end);
         }
-        // Below feature level 6, only the names of the objects tell.
+        // Below feature level 6 there is no manifest, so derive the end from the names of the
+        // objects.
         let root = format!("{cluster}/{topic}");
         let names = self.remote().directories(&root).await.map_err(TieringError::Unavailable)?;
         let mut end = 0;

@@ -20,7 +20,7 @@ impl Tiering {
             });
             *self.segment_times.lock() = times.collect();
             for partition in partitions.into_iter().filter(|it| self.is_due_for_sealing(it)) {
-                // A log that fails stops its replica, which reports the cause.
+                // Ignore an error, because a failed log stops its replica, which reports the cause.
                 drop(partition.raft_group().seal().await);
             }
         }

@@ -116,7 +116,7 @@ impl Tiering {
             let Some(described) = manifests.get_mut(&group) else { return Ok(()) };
             described.abandoned = listing.abandoned.len();
             if is_damaged || listing.names.last() < Some(&name) {
-                // The leader has to write the manifest again.
+                // Forget the damaged or missing manifest, so that the leader writes it again.
                 manifests.remove(&group);
                 return Ok(());
             }
@@ -135,7 +135,8 @@ impl Tiering {
         let previous = previous.filter(|it| it.directory == tier.directory);
         let abandoned = listing.abandoned;
         let mut sweep = Sweep { tiering: self, partition, tier, previous, abandoned, leftovers };
-        // Retention leaves its garbage at the start. Each sweep lists one more part of the rest.
+        // Always list the start, where retention leaves its garbage. Of the rest, each sweep lists
+        // one more part.
         let mut after = String::new();
         while let Some(last) = sweep.list_after(&after).await? {
             if ObjectName::parse(&last).is_some_and(|it| it.next > sweep.tier.start) {
@@ -248,7 +249,8 @@ impl Sweep<'_> {
             let path = tier.path_of(entry);
             let found = stored.binary_search_by(|(it, _)| it.cmp(&path)).ok();
             let size = found.and_then(|at| stored.get(at)).map(|(_, bytes)| *bytes);
-            // An object that is not evicted yet is uploaded again before its eviction.
+            // Check only evicted objects, because eviction verifies the others and uploads them
+            // again.
             after < path.as_str()
                 && last.is_none_or(|last| path.as_str() <= last)
                 && entry.name.first < current.evicted

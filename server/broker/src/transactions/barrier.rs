@@ -106,7 +106,8 @@ impl Serve<PauseCommits> for Transactions {
         };
         leader.drain(|| gate.state.lock().in_flight == 0).await?;
         if gate.state.lock().is_in_doubt {
-            // A proposal in doubt precedes this one in the log, if it is there at all.
+            // Commit one more command to resolve a proposal in doubt, which precedes this one in
+            // the log if it is there at all.
             Box::pin(leader.execute(Action::Complete)).await?;
             let mut state = gate.state.lock();
             state.is_in_doubt = state.proposed != count.1;
@@ -127,7 +128,7 @@ impl Serve<ResumeCommits> for Transactions {
         let count = leader.commit_count();
         leader.coordinator.gate.state.lock().resume(barrier, Instant::now());
         leader.coordinator.gate.resumed.notify_waiters();
-        // No other leader has decided a commit either.
+        // Confirm the leadership, which proves that no other leader has decided a commit.
         leader.confirm().await?;
         Ok(count)
     }
@@ -186,7 +187,8 @@ impl Transactions {
         // A transaction may have written to a topic that this node does not know yet.
         self.await_metadata(deadline).await?;
         let image = self.router.image();
-        // In this order, no offset is beyond the end of its partition.
+        // Read the group offsets before the partition ends, so that no offset is beyond the end of
+        // its partition.
         let pages =
             (0..).zip(image.coordinators()).map(|(page, _)| self.groups.export_offsets(page));
         let mut offsets = Vec::new();

@@ -33,9 +33,10 @@ macro_rules! calls {
     )* };
 }
 
-// A lost write of an open transaction is `Safe`: it has no effect unless the transaction commits,
-// and the transaction commits only after an attempt has succeeded. A late call names the serial or
-// the epoch of a transaction that has ended. Only a late beginning would open one.
+// A write in an open transaction is `Safe` to retry: it has no effect unless the transaction
+// commits, which happens only after an attempt has succeeded. A late call is `Harmless`, because it
+// names the serial or the epoch of a transaction that has ended. The exception is `BeginRequest`,
+// which would open a new one.
 calls! {
     80 Enlist => Reply, Safe, Harmless;
     81 EndParticipant => (), Safe, Harmless;

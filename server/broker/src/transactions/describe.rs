@@ -214,7 +214,8 @@ impl Leader<'_> {
         now_ms: i64,
     ) -> TransactionSummary {
         let finished = self.leadership().finished.get(id).copied();
-        // The state records the completion a moment after the last marker.
+        // Treat the transaction as complete after its last marker, because the replicated state
+        // records that slightly later.
         let active = producer.active.as_ref().filter(|active| Some(active.key.serial) != finished);
         let state = match producer.state() {
             TransactionState::Committing if active.is_none() => TransactionState::Committed,

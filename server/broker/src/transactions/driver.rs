@@ -192,7 +192,7 @@ impl Transactions {
         let target = self.target(group);
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
         match Box::pin(self.router.route(self, &target, call, deadline)).await {
-            // The participant's node has seen the deletion before this one.
+            // The topic was deleted, and the participant's node has learned that before this node.
             Err(error) if error.kind == ErrorKind::UnknownTopic => Ok(()),
             result => result,
         }

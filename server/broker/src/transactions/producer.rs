@@ -68,7 +68,7 @@ impl Transactions {
         if let Err(NotServed::Failed(error)) = &reply
             && error.kind == ErrorKind::PolicyViolation
         {
-            // The Kafka response has no room for the reason.
+            // Log the reason, because the Kafka response has no field for it.
             tracing::warn!(%error, "rejected a transactional producer");
         }
         let producer = producer_of(&reply?)?;
@@ -142,8 +142,8 @@ impl Transactions {
         }
         let action = Action::End { id: id.clone(), producer, decision, protocol, serial };
         let next = producer_of(&leader.execute(action).await?)?;
-        // A timeout or an operator has aborted the transaction. This protocol cannot return the
-        // raised epoch, so the producer must learn now that its own is fenced, and not in its next
+        // A timeout or an operator has aborted the transaction. Protocol V1 cannot return the
+        // raised epoch, so tell the producer now that it is fenced, and not in its next
         // transaction.
         if protocol == Protocol::V1 && decision == Decision::Abort && next != producer {
             return Err(fenced(id, producer).into());

@@ -103,8 +103,8 @@ impl Transactions {
         let batches = written.await.map_err(not_committed)?;
         let remembered = if key.is_some() { batches.clone() } else { Vec::new() };
         let commit = CommitRequest { lease, key, batches: remembered };
-        // One routed call remembers that an attempt was unanswered, so it never reports a commit as
-        // not appended.
+        // Use a single routed call for all attempts. It remembers an unanswered attempt, so it
+        // never reports such a commit as not appended.
         let reply = Box::pin(self.router.route(&**self, &target, commit, deadline)).await?;
         guard.lease = None;
         // If the first response was lost and the id has been leased again, the retry finds this
@@ -130,7 +130,7 @@ impl Transactions {
             let Reply::Leased(Lease { id, serial, .. }) = reply else {
                 return duplicate_receipt(reply).map(Some);
             };
-            // The key must be free for the corrected request.
+            // Abort the empty transaction, so that the key is free for the corrected request.
             let abort = AbortTransaction { id, serial, cause: AbortCause::Producer };
             self.call(&target, abort, deadline).await.map(|()| None)
         })
@@ -157,7 +157,8 @@ impl Transactions {
         };
         match self.call(&target, begin, deadline).await {
             Ok(reply) => Ok((target, reply)),
-            // An earlier attempt with the key may have committed.
+            // Do not report `not_committed`, because an earlier attempt with the key may have
+            // committed.
             Err(error) if key.is_some() => Err(error),
             Err(error) => Err(not_committed(error)),
         }
@@ -258,7 +259,8 @@ impl Serve<BeginRequest> for Transactions {
         if let (Reply::Leased(Lease { id, serial, .. }), Some(key)) = (&reply, key) {
             let is_archived = Box::pin(leader.is_archived(key)).await;
             if is_archived != Ok(false) {
-                // No request gets the lease, so the transaction times out if this fails.
+                // Ignore a failed abort. No request gets the lease, so the transaction then times
+                // out.
                 let (id, serial, cause) = (id.clone(), *serial, AbortCause::Producer);
                 Box::pin(leader.execute(Action::Abort { id, serial, cause })).await.ok();
                 return is_archived.map(|_| Reply::Duplicate { batches: None, ending: None });

@@ -169,8 +169,8 @@ impl Transactions {
         match self.call_coordinator(id, call, deadline).await {
             Ok(Reply::Serial(serial)) => Ok(serial),
             Ok(reply) => Err(unexpected(&reply)),
-            // Whatever the coordinator did, the write itself has not happened, and its leader has
-            // not changed.
+            // Map retriable coordinator errors to one kind, because the write itself has not
+            // happened and the partition's leader has not changed.
             Err(error) if error.row().retriable => {
                 Err(Error::new(ErrorKind::ConcurrentTransactions, error.message))
             }

@@ -42,7 +42,7 @@ impl DiskProbe {
             let result = unqueued(move || store.probe_disk().map_err(|it| Fault::of(&it))).await;
             self.probes.send_modify(|probes| {
                 probes.finished += 1;
-                // A lack of space or descriptors has its own checks.
+                // Ignore a lack of space or descriptors, because other checks report those.
                 probes.has_failed = matches!(result, Ok(Err(Fault::Device)) | Err(_));
             });
         }

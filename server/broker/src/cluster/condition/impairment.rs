@@ -57,7 +57,8 @@ impl DelayWindow {
     /// Adds a sample that was taken `late`. `is_stuck` has one flag for each user of the disk.
     pub(super) fn record(&mut self, late: Duration, is_stuck: [bool; 2]) -> Delays {
         for (wait, is_stuck) in self.waits.iter_mut().zip(is_stuck) {
-            // The time for which the process did not run is not the disk's fault.
+            // Add the nominal interval without `late`, because the time for which the process did
+            // not run is not the disk's fault.
             *wait = if is_stuck { *wait + SAMPLE_INTERVAL } else { Duration::ZERO };
         }
         let disk_now = self.waits.into_iter().max().unwrap_or_default();

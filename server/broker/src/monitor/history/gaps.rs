@@ -105,7 +105,7 @@ fn of_node(
         let text = format!("node {node} keeps only its last {limit} events of {subject}");
         gaps.push(EventGap::new(GapReason::Evicted, node, record.event.at_ms, text));
     }
-    // Others saw the node return at a time of which it has no record.
+    // Whether other nodes saw this node return during a period of which it has no record.
     let has_run_between = |from_ms: i64, to_ms: i64| {
         let to_ms = to_ms.saturating_sub(START_TOLERANCE_MS);
         let mut own = outages.iter().filter(|it| it.node == node && it.is_proven());
@@ -126,7 +126,8 @@ fn of_node(
             && let Some(crash) =
                 outages.iter().find(|it| it.node == node && it.is_crash_before(record.event.at_ms))
         {
-            // A node that was isolated has saved events after the start of its outage.
+            // A node that was isolated before its crash has saved events after the start of its
+            // outage, so that gap ends at the restart.
             let to_ms = if from_ms <= crash.from_ms { crash.from_ms } else { record.event.at_ms };
             let text = format!("node {node} may not have saved its last events before a crash");
             gaps.push(

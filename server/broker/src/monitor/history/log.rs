@@ -117,7 +117,8 @@ impl EventLog {
                     last_event_ms = Some(record.event.at_ms);
                     alive_ms = alive_ms.max(last_event_ms);
                     lost = lost.map(|(from, to)| (from, to.or(Some(record.recorded_ms))));
-                    // A copied file has another node's records, and a misplaced block repeats some.
+                    // Skip the records of another node, which come from a copied file, and repeated
+                    // records, which come from a misplaced block.
                     if record.event.node == node && Some(record.key()) > log.head {
                         log.retain(record);
                     }
@@ -130,7 +131,8 @@ impl EventLog {
                 Some(Line::Stopped(at_ms)) => alive_ms = Some(at_ms),
             }
         }
-        // Readers may have passed records that never reached the file.
+        // Advance the head, because readers may already have seen records that never reached the
+        // file.
         log.head = log.head.map(|(ms, number)| (ms.saturating_add(1), number));
         let mut add = |fact, at_ms| log.add(Observation::of(fact, node), at_ms, started_ms);
         if let Some((from_ms, to_ms)) = lost {
@@ -239,12 +241,13 @@ impl EventLog {
     }
 
     pub(crate) fn report(&self, Selection { since_ms, after, limit }: Selection) -> Report {
-        // A position beyond the head belongs to a history that this node has lost.
+        // Ignore a position beyond the head, because it belongs to a history that this node has
+        // lost.
         let after = after.filter(|after| Some(*after) <= self.head);
         let mut selected = self.records(|it| {
             it.fact == Fact::Plain && it.event.at_ms >= since_ms && Some(it.key()) > after
         });
-        // One record more than the limit shows the merge that the response is truncated.
+        // Keep one record more than the limit, so that the merge can detect the truncation.
         selected.drain(..selected.len().saturating_sub(limit.saturating_add(1)));
         selected.extend(self.records(|it| it.fact != Fact::Plain));
         selected.sort_by_key(|record| record.key());

@@ -25,7 +25,7 @@ pub(crate) fn merge(
     now_ms: i64,
 ) -> Timeline {
     let report_of = |node: u64| reports.get(&node).and_then(Option::as_ref);
-    // A position beyond a node's head belongs to a history that the node has lost.
+    // Drop a position beyond a node's head, because it belongs to a history that the node has lost.
     position.last.retain(|node, last| report_of(*node).is_none_or(|it| Some(*last) <= it.head));
     let mut records: Vec<&Record> = reports.values().flatten().flat_map(|it| &it.records).collect();
     records.sort_by(|a, b| a.event.cmp(&b.event));

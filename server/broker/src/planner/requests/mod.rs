@@ -251,7 +251,8 @@ fn plan_cancel(
     };
     if partitions.is_empty() {
         let moving = image.moves().filter_map(|(group, _)| image.placement(group));
-        // The moves of a decommission continue, and do not keep the others from being cancelled.
+        // Skip the moves of a decommission instead of failing, so that the others are still
+        // cancelled.
         return Ok(moving.flat_map(unchanged).collect());
     }
     let moves = partitions.iter().map(|(topic, partition)| {
@@ -277,7 +278,7 @@ fn plan_drain(
     let stays = |node| !drained.contains(&node);
     let to = to.filter(|to| stays(*to) && snapshot.is_live(image, *to));
     let mut groups: Vec<GroupId> = placements(image).map(|placement| placement.group).collect();
-    // This is the order of `repair`, which carries out a decommission that this function accepts.
+    // Use the same order as `repair`, which carries out a decommission that this function accepts.
     groups.sort_by_key(|group| snapshot.bytes(*group));
     let mut missing = None;
     for group in groups {
@@ -318,17 +319,19 @@ fn plan_rebuild(projection: &mut Projection<'_>, group: GroupId, member: Member)
     if !is_current || !matches!(replicas.len(), 3 | 5) {
         return;
     }
-    // A replica that is being removed may be damaged too.
+    // Exclude the current brokers, because a replica that is being removed may be damaged too.
     match projection.choose(group, Some(node), Purpose::Repair, |to| !placement.is_on(to)) {
         Ok(spare) => projection.assign(group, Some(node), spare),
         Err(Obstacle::Busy(..)) => {}
-        // The damaged replica was to replace another, which must not be dropped with it.
+        // The damaged replica is the target of a move. Revert the move, so that the replica that it
+        // was to replace is not dropped too.
         Err(_)
             if !placement.replicas.contains(&node) && can_revert(image, placement, &replicas) =>
         {
             projection.set_target(group, placement.replicas.clone());
         }
-        // The files may be intact, and the disk may be unable to store them again.
+        // Keep the replica if its disk may be failing: the files may be intact, and the disk may be
+        // unable to store them again.
         Err(_) if broker.failed.contains(&group) || broker.is_report_late => {}
         Err(_) => {
             replicas.retain(|replica| *replica != node);

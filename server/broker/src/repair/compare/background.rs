@@ -39,7 +39,7 @@ fn add_due_segments(
     let period_ms = u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
     let (sealed, active) = group.log().segment_ends();
     schedule.trim(group.log().first_offset().get());
-    // The first range includes the offsets that only other replicas may have.
+    // Start at 0, so that the first range includes offsets that only other replicas may have.
     let mut start = 0;
     for end in sealed.iter().chain(&active).map(|it| it.marker.next_offset.get()) {
         if start < end && is_due((group.id(), start), period_ms, window_ms) {
@@ -121,7 +121,8 @@ impl Repairs {
             let goal = state.compactions.snapshot().goal();
             let packs = group.log().packs();
             let rewrite = (goal, packs.as_ref().map(|packs| packs.first_index()));
-            // A leader that has lost its packs begins at their end.
+            // Include the offsets below the local log too, because the log of a leader that has
+            // lost its packs begins at their end.
             let packed_end = packs.map_or(Offset::ZERO, |packs| packs.end());
             let end = goal.upto.max(packed_end).max(group.log().first_offset());
             schedule.add_rewritten(rewrite, end.get());

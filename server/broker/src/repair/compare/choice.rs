@@ -78,7 +78,8 @@ impl Repairs {
         loop {
             sleep(CHECK_INTERVAL).await;
             for group in self.cluster.differing_groups() {
-                // A replica that is new or has returned may be the next leader.
+                // Share the differences in every round, because a new or returned replica may be
+                // the next leader.
                 self.share_differences(&group, &all_members(&group).unwrap_or_default()).await;
                 if let Err(reason) = self.replace_condemned(&group).await {
                     tracing::debug!(partition = group.name(), why = %reason, "cannot repair yet");
@@ -93,7 +94,7 @@ impl Repairs {
         let is_ready = image.move_of(id).is_none()
             && image.under_replicated().all(|it| it.group != id)
             && !differences.is_distrusted(group.member());
-        // A replica that is down goes first, because the others form the quorum.
+        // Replace an unreachable replica first, because the others form the quorum.
         let next = differences.condemned.iter().min_by_key(|it| self.cluster.is_alive(it.node));
         let Some(&next) = next.filter(|_| is_ready) else { return Ok(()) };
         self.check_repair(id, group.member(), &BTreeSet::from([next])).await?;
@@ -118,7 +119,8 @@ impl Repairs {
             return Err(RepairObstacle::Unhealthy);
         }
         let snapshot = self.cluster.snapshot_with_logs(&image, MEASURE_TIMEOUT).await;
-        // A node that has just started still counts the brokers as live that it has not reached.
+        // Check the responses too, because a node that has just started counts brokers as live
+        // before it has reached them.
         let responds = |node: &NodeId| !reports.unresponsive.contains(node);
         let is_available =
             |node: &NodeId| responds(node) || voters.iter().any(|it| it.node == *node);

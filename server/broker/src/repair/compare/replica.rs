@@ -119,7 +119,8 @@ impl Serve<GetContents> for Repairs {
         }
         let local =
             self.replicas.local_replica(group.id()).zip(self.replicas.replicated(group.id()));
-        // A replica that was reopened during the wait applies its entries again.
+        // Check again, because a replica that was reopened during the wait must reapply its
+        // entries.
         let local = local.filter(|(it, _)| it.raft_group().watermark().applied >= applied);
         let (partition, state) = local.ok_or_else(|| busy(CATCHING_UP))?;
         let mut passes = state.compactions.watch_progress();

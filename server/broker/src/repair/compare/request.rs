@@ -110,14 +110,16 @@ impl Repairs {
                 continue;
             }
             if known.members().any(|member| session.unchecked.contains_key(&member.node)) {
-                // A replica does not become right by being down.
+                // Keep reporting a known difference while one of its replicas is unchecked, because
+                // nothing shows that it was resolved.
                 if !differences.iter().any(|it| known.subject.covers(&it.subject)) {
                     differences.push(known);
                 }
             } else if let Subject::Records(offsets) = known.subject
                 && differences.is_empty()
             {
-                // No single page can end a difference that spans several.
+                // Verify the whole range, because one page cannot clear a difference that spans
+                // several.
                 session.verify(offsets).await;
             }
         }

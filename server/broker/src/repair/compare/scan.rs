@@ -91,14 +91,16 @@ impl Session<'_> {
             if step.differs() {
                 let mut found = Box::pin(self.narrow(step.offsets.clone())).await;
                 if self.members.len() < step.replies.len() {
-                    // A replica does not withdraw its dissent by failing.
+                    // A replica dropped out while the range was narrowed. Use the original replies,
+                    // so that its failure does not hide the difference.
                     found = difference(
                         Subject::Records(step.offsets.clone()),
                         &step.replies,
                         &self.voters,
                     );
                 }
-                // A pass or a trim may have removed the difference. The next step then starts over.
+                // Compaction or a trim may have removed the difference. Compare the range again
+                // then.
                 let Some(found) = found else { continue };
                 append_difference(&mut scan.differences, found);
             } else if step.replies.iter().any(|(_, digest)| digest.is_none()) {
@@ -149,8 +151,8 @@ impl Session<'_> {
             return Step { offsets, replies: Vec::new() };
         };
         let _same_goal = state.goal_lock.read().await;
-        // The machine runs ahead of the watermark, so the entries that have moved the stable end
-        // and the goal are known only to be in the log.
+        // Make the replicas apply the whole log. The state machine runs ahead of the watermark, so
+        // the watermark may not cover the entries that moved the stable end and the goal.
         let applied = self.group.log().state().last.map(|last| last.index);
         let goal = state.compactions.snapshot().goal();
         loop {
@@ -261,7 +263,7 @@ mod tests {
             ([records(50, 1), Contents::Missing { end: 90 }], Err(50)),
             ([records(50, 0), Contents::Missing { end: 50 }], Ok((50, true))),
             ([records(50, 1), Contents::Released { end: 70 }], Ok((70, false))),
-            // A faulty reply cannot stop the progress.
+            // The step advances by at least one offset, even if a reply is faulty.
             ([records(0, 1), records(500, 1)], Err(11)),
         ] {
             let replies: Vec<_> = (1..).map(NodeId).map(Member::initial).zip(contents).collect();

@@ -46,7 +46,7 @@ impl Schedule {
 
     /// Records a check, at which the `present` ones of `members` were caught up.
     pub(super) fn observe(&mut self, present: BTreeMap<Member, Uuid>, members: &[Member]) {
-        // A restart between two checks shows only in the id of the process.
+        // Compare the process ids too, because nothing else reveals a restart between two checks.
         if present.iter().any(|(member, process)| self.present.get(member) != Some(process)) {
             self.state_at = None;
             self.rewrite = None;

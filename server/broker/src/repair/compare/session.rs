@@ -76,7 +76,8 @@ impl<'a> Session<'a> {
             if follower.voter {
                 voters.insert(follower.member);
             }
-            // The learners of other groups are still being copied.
+            // Include learners only in the metadata group. Those of other groups are still being
+            // copied.
             if follower.voter || group.id() == METADATA_GROUP {
                 members.push(follower.member);
             }

@@ -70,7 +70,8 @@ impl From<String> for Refusal {
     }
 }
 
-// The client can repeat it, but a retry on another replica could write other stand-ins.
+// The client can repeat a discard, but an automatic retry on another replica could write different
+// stand-ins.
 declare_call!(DiscardEntries => Discard, 235, NonIdempotent);
 
 /// Makes a replica look for damage at an offset, and repair it now.

@@ -64,11 +64,12 @@ impl Repairs {
     async fn name_loss(&self, group: GroupId, damage: Damage) -> io::Result<()> {
         let replica = self.damaged_replica(group, damage).await;
         let parts = blocking(move || replica.runs()).await??.into_iter().flat_map(|run| run.parts);
-        // Uploaded records are read from the tier, and their hole leaves the log with its eviction.
+        // Uploaded records are not lost: they are read from the tier, and eviction removes their
+        // hole from the log.
         let uploaded = self.uploaded_end(group);
         let parts = parts.filter(|it| it.offsets.is_empty() || it.offsets.end > uploaded);
         self.router.set_lost(group, parts.collect());
-        // A Kafka response has no room for this message.
+        // Log the loss, because a Kafka response has no field for this message.
         if let Some((_, loss)) = self.router.find_loss(group, None) {
             tracing::error!("{}: {loss}", self.router.name_of(group));
         }

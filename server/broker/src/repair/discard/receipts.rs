@@ -60,7 +60,7 @@ impl Receipt {
 
     pub(super) fn store(mut self, state: &State) -> io::Result<()> {
         while codec::encode(&self).len() > RECEIPT_BYTES_MAX && self.loss.notes.len() > 1 {
-            // Two notes make way for one, so that the list shrinks in every round.
+            // Replace two notes with one, so that the list shrinks in every iteration.
             self.loss.notes.truncate(self.loss.notes.len() - 2);
             self.loss.notes.push("the broker's log has further consequences".to_owned());
         }

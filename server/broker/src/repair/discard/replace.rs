@@ -44,7 +44,8 @@ impl Serve<DiscardEntries> for Repairs {
         let (repairs, group) =
             (self.this.upgrade().ok_or_else(NotServed::no_leader)?, target.group);
         let (reply, result) = oneshot::channel();
-        // Reading a large log can outlast the request, so only the wait for the lock ends with it.
+        // Run in a separate task, because reading a large log can outlast the request. The deadline
+        // bounds only the wait for the lock.
         self.tasks.spawn("discard", async move {
             let Ok(mut named) = timeout_at(deadline, repairs.named.lock()).await else { return };
             let mut result = Box::pin(repairs.discard_here(group, call)).await;
@@ -79,7 +80,7 @@ impl Repairs {
         if !self.is_hosted(group) {
             return Ok(None);
         }
-        // Damage in a sealed segment is unknown until something reads it.
+        // Read the offset first, because damage in a sealed segment is unknown until it is read.
         if let Some(replica) = self.router.node().group(group) {
             drop(replica.read(Offset::new(offset), 1).await);
         }
@@ -89,7 +90,7 @@ impl Repairs {
     async fn discard_here(&self, group: GroupId, call: DiscardEntries) -> io::Result<Discard> {
         let (offset, name) = (call.offset, self.router.name_of(group));
         let running = self.replicas.local_replica(group).filter(|_| self.is_running(group));
-        // An evicted offset is a matter for the tier, whatever the log has or had there.
+        // Leave an evicted offset to the tier's discard, whatever the local log has or had there.
         if running.is_some_and(|it| offset < it.local_start()) {
             return Ok(Discard::Intact);
         }
@@ -132,11 +133,12 @@ impl Repairs {
         let deadline = Instant::now() + SETTLE_WAIT;
         let heal = |peer| self.router.call_broker(peer, group, HealAt(offset), deadline);
         join_all(self.peers(&self.router.image(), group).into_iter().map(heal)).await;
-        // A replica that further damage keeps closed leaves its receipt to `keep_settling`.
+        // If further damage keeps the replica closed, `keep_settling` settles the receipt later.
         if let Some(receipt) = receipt.filter(|_| is_intact || self.is_running(group))
             && let Err(error) = self.settle(receipt, deadline).await
         {
-            // The error still names the loss, which would read as advice to repeat the discard.
+            // Do not pass the error on. It still names the loss, which would read as advice to
+            // repeat the discard.
             tracing::debug!(%error, "the discard in {name} is not settled");
             let hint = format!("see `ottla cluster diagnose {name}`");
             loss.notes.push(format!("the partition has not continued yet; {hint}"));
@@ -161,7 +163,8 @@ impl Repairs {
         if let Err(reason) = check(&planned, is_lost, call) {
             return Ok(Replaced::Refused(reason));
         }
-        // Until it applies an entry of the current leader, a replica may not know of every upload.
+        // Trust the replica's own list of uploads only once it has applied an entry of the current
+        // leader. Until then, it may not know of every upload.
         let current = self.replicas.local_replica(group).filter(|partition| {
             let it = partition.raft_group();
             self.is_running(group)
@@ -177,10 +180,12 @@ impl Repairs {
                 listed => listed.unwrap_or_default(),
             },
         };
-        // The lost entries may include the commands that listed the last objects. Only the manifest
-        // then lists those, and the next leader would set it aside as an abandoned history.
+        // Fill the holes from the tier first. The lost entries may include the commands that listed
+        // the last objects, which then appear only in the manifest, and the next leader would set
+        // the manifest aside as an abandoned history.
         if let Some(manifest) = tier.as_ref().filter(|it| it.is_active && current.is_none()) {
-            // An interrupted search hides nothing, because the rules spare the uploaded offsets.
+            // An interrupted search is harmless, because `spare_uploaded` protects the uploaded
+            // offsets.
             self.fill_from_tier(group, &replica.damage.holes, manifest).await?;
             let plan = move || {
                 if let Some(tail) = replica.damage.tail.filter(|_| has_tail(&planned)) {
@@ -215,7 +220,8 @@ fn has_tail(planned: &[Planned]) -> bool {
 fn plan_at(replica: &DamagedReplica, offset: u64) -> io::Result<Vec<Planned>> {
     let is_named = |run: &LostRun| run.parts.iter().any(|part| part.is_at(offset));
     let mut runs = replica.runs()?;
-    // Lost packs have other offsets than the one at which they lie.
+    // Prefer the runs whose records include `offset`. The records of a lost pack have other offsets
+    // than its position in the log.
     let has_named = runs.iter().any(is_named);
     runs.retain(|run| if has_named { is_named(run) } else { run.offset == offset });
     replica.plan(|first| runs.iter().any(|run| run.entries.contains(&first)))
@@ -239,7 +245,8 @@ fn write(
         return Err(io::Error::other("the damage has changed"));
     }
     if replica.damage.tail.is_some() && has_tail(&planned) {
-        // Stand-ins can fill only a hole, and a tail becomes one once it has an end.
+        // Give the lost tail an end, which turns it into a hole, because stand-ins can fill only a
+        // hole.
         store.skip_lost_tail(group, SKIPPED_OFFSETS)?;
         planned = replan(&mut replica, &planned)?;
     }

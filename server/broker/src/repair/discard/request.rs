@@ -29,7 +29,8 @@ impl Repairs {
         let mut absent = target.candidates.clone();
         let mut refusal = None;
         let mut accepted: Option<AcceptedLoss> = None;
-        // All requests visit the replicas in one order, so concurrent ones choose the same.
+        // All requests visit the replicas in the same order, so that concurrent requests choose the
+        // same replica.
         for &(ignores_silence, accepts_doubts) in passes(force, absent.iter().all(is_heard)) {
             let call = DiscardEntries { offset, ignores_silence, accepts_doubts };
             for node in target.candidates.iter().copied().filter(is_heard) {
@@ -39,8 +40,9 @@ impl Repairs {
                         if !loss.offsets.is_empty() {
                             return Ok(loss);
                         }
-                        // Entries without records leave the offset as it is, so a replica with a
-                        // longer log may have lost more there.
+                        // Try the other replicas too. Discarding entries without records does not
+                        // advance the offset, so a replica with a longer log may have lost more
+                        // there.
                         accepted = Some(loss);
                     }
                     // Any other refusal names the risk of a forced discard, so it has priority.

@@ -75,7 +75,8 @@ pub(super) fn spare_uploaded(
     let mut uploaded = ranges.iter().map(|it| it.start.max(list.evicted)..it.end.min(list.end));
     let uploaded = uploaded.rfind(|it| !it.is_empty());
     let has_bridge = |it: &Planned| !it.was_applied && it.filling.may_have(EntryKind::Command);
-    // A list that ends inside a hole would not end at a batch.
+    // Do not carry an object list that ends inside a hole, because its end would not be a batch
+    // boundary.
     let carries_list = planned.iter().any(has_bridge)
         && !holes().any(|it| it.offsets.start < list.end && list.end < it.offsets.end);
     match uploaded {

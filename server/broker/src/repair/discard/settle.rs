@@ -28,7 +28,8 @@ impl Repairs {
     /// A failed attempt is repeated in the next round.
     async fn settle_all(&self) -> io::Result<()> {
         let deadline = || Instant::now() + SETTLE_INTERVAL;
-        // The broker that has the receipt may be gone, and the queues wait for the adoption.
+        // Settle as the leader even without a receipt, because the broker that has the receipt may
+        // be gone, and the queues are waiting for the adoption.
         for group in self.router.node().groups() {
             if matches!(group.role(), Role::Leading { .. })
                 && self.replicas.replicated(group.id()).is_some_and(|it| it.awaits_adoption())
@@ -37,8 +38,8 @@ impl Repairs {
                 leader.settle_loss(&[], deadline()).await;
             }
         }
-        // A running discard stores its receipt before it fills the holes, so that receipt would
-        // look void.
+        // Wait for a running discard. It stores its receipt before it fills the holes, so that
+        // receipt would look void.
         let no_discard = self.named.lock().await;
         let receipts = on_disk(self.replicas.store(), unsettled).await?;
         drop(no_discard);
@@ -79,7 +80,8 @@ impl Serve<SettleLoss> for Repairs {
         SettleLoss(offsets): SettleLoss,
         deadline: Instant,
     ) -> Result<(), NotServed> {
-        // A replica that is still being reopened is worth a retry.
+        // Report a closed replica as `no_leader`, so that the caller retries while it is being
+        // reopened.
         let replica = self.replicas.local_replica(target.group);
         let replica = replica.filter(|_| self.is_running(target.group));
         let replica = replica.ok_or_else(NotServed::no_leader)?;

@@ -40,8 +40,8 @@ impl Attempt<'_> {
             debug_assert_eq!(check_invariants(&self.facts, &step), Ok(()), "{:?}", self.facts);
             match step {
                 Step::CopyFromReplicas => self.copy().await?,
-                // The lock delays opening and removal, so only a cut takes it. The replica may have
-                // run before that, so the facts are gathered again.
+                // Take the lock only for a cut, because it delays opening and removing the replica.
+                // Gather the facts again, because the replica may have run before it was locked.
                 Step::Cut { .. } if stopped.is_none() => {
                     stopped = self.node.lock_stopped(group).await;
                     match stopped {
@@ -72,7 +72,7 @@ impl Attempt<'_> {
             let same = known.get(known.partition_point(|it| it.entries.end <= hole.entries.start));
             same.is_some_and(|it| it.entries.start <= hole.entries.start)
         };
-        // A read may have found further holes in the meantime.
+        // Search the replicas again if a read has found further holes in the meantime.
         facts.holders.take_if(|_| !damage.holes.iter().all(was_searched));
         (facts.damage, facts.own, facts.voted) =
             (damage, own, vote.map_or(Term::ZERO, |it| it.term));
@@ -93,7 +93,8 @@ impl Attempt<'_> {
         }
         self.facts.holders = Some(BTreeSet::new());
         for holes in self.facts.damage.holes.clone().chunk_by(|a, b| a.segment == b.segment) {
-            // A segment is rewritten only if some replica has an entry for it.
+            // Begin the patch lazily, so that a segment is rewritten only if some replica has an
+            // entry for it.
             let mut begun: Option<Patch> = None;
             for Hole { segment, entries, .. } in holes.iter().cloned() {
                 let mut next = entries.start;
@@ -127,7 +128,7 @@ impl Attempt<'_> {
         let start_of =
             |it: &[StoredEntry]| it.first().map_or(range.end, |it| it.header.position.index);
         let end = damage.at_end(own);
-        // The local cache may still have them.
+        // Try the local log first, because its cache may still have the entries.
         let mut best = read_local(self.store, self.group, range.clone()).await?;
         let mut uncertain = Vec::new();
         for (source, (node, report)) in self.peers.iter().zip(reports) {
@@ -188,8 +189,9 @@ impl Attempt<'_> {
         }
         let cut = move |store: &Store| {
             store.cut_damaged(group, from, floor)?;
-            // A commit position within the cut would report the accepted loss again, as replaced
-            // entries. The floor protects the entries until the leader has sent them.
+            // Lower the saved commit position, because one within the cut would report the accepted
+            // loss again, as replaced entries. The vote floor protects the entries until the leader
+            // has sent them.
             match resets_commit.then(|| store.log(group)) {
                 Some(Ok(log)) => log.save_committed(log.committed()?),
                 Some(Err(_)) | None => Ok(()),

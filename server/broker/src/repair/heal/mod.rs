@@ -73,7 +73,8 @@ impl Repairs {
                         FAILED_PAUSE_MAX
                     }
                 });
-                // An attempt may read a whole segment, which must leave time for other reads.
+                // Add twice the attempt's duration, because an attempt may read a whole segment and
+                // must leave disk time for other reads.
                 retries.insert(group, (Instant::now() + pause + 2 * now.elapsed(), 2 * pause));
                 self.try_name_losses().await;
             }
@@ -97,7 +98,8 @@ impl Repairs {
             let advice = self.advise(group, |it| it.on_damage(damage, awaited));
             tracing::error!("{}: {}", self.router.name_of(group), advice.reason);
         }
-        // Even the remaining holes may be before the entries that the replica must apply.
+        // Reopen even if holes remain, because they may precede the entries that the replica must
+        // apply.
         self.reopen(group);
         Ok(wait)
     }
@@ -143,7 +145,8 @@ impl Repairs {
             _ if group == METADATA_GROUP || image.is_coordinator(group) => {
                 (Cut::Anywhere, Answer::NoSource)
             }
-            // A cut opens the log, which would create that of a removed replica again.
+            // Cut only a hosted replica, because a cut opens the log and would recreate the log of
+            // a removed replica.
             None if self.is_hosted(group) => (Cut::AtEnd, Answer::NotAsked),
             Some(_) | None => (Cut::Never, Answer::NotAsked),
         };
@@ -154,7 +157,8 @@ impl Repairs {
         loop {
             let step = attempt.advance().await?;
             let facts = &mut attempt.facts;
-            // A later outage of the controller or the tier does not withdraw a confirmed loss.
+            // Keep a confirmed loss confirmed, even if the controller or the tier does not respond
+            // later.
             let was_lost =
                 self.healing.wait_of(group) == Some((facts.damage.clone(), Awaited::Consent));
             let answer =
@@ -175,7 +179,8 @@ impl Repairs {
             }
         }
         let (name, id) = (image.name_of(group), node.id());
-        // Compaction also leaves empty batches, so they prove a discard only after a known loss.
+        // Stand-ins prove a discard only after a known loss, because compaction also leaves empty
+        // batches.
         let was_lost = self.healing.wait_of(group).is_some_and(|(_, it)| it == Awaited::Consent);
         if was_lost && attempt.has_stand_ins {
             tracing::warn!(

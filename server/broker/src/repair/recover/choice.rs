@@ -203,7 +203,8 @@ impl Case {
             if let Some(other) = others().find(|it| it.found.fault.is_none() && !it.is_joining) {
                 return Choice::Blocked(Obstacle::OtherIsIntact(other.node));
             }
-            // Only proven damage in a stopped coordinator shows that its state is out of reach.
+            // Unless a source is named, give up a coordinator's state only if the coordinator has
+            // stopped and every replica has proven damage.
             let has_holes = self.replicas.iter().all(|it| !it.found.holes.is_empty());
             return match (has_brokers && self.has_leader, has_holes) {
                 _ if self.named.is_some() => Choice::NothingLeft,
@@ -216,7 +217,8 @@ impl Case {
             return Choice::Blocked(Obstacle::NoneIntact);
         }
         if has_brokers && self.has_leader {
-            // The leader would keep acknowledging records after the source was measured.
+            // Refuse while there is a leader, because it would keep acknowledging records after the
+            // source was measured.
             return Choice::Blocked(Obstacle::HasLeader);
         }
         self.continue_from(source)
@@ -224,7 +226,8 @@ impl Case {
 
     fn continue_from(&self, source: &Replica) -> Choice {
         let Replica { node, found, .. } = source;
-        // A running source may have dropped its own end. A discard skips that of a stopped one.
+        // Check a running source too, because it may have dropped the end of its own log. For a
+        // stopped source, a discard skips the lost end.
         let others = self.replicas.iter().filter(|it| it.node != *node || found.is_running);
         let mut dropped: Vec<_> = others.filter_map(|it| self.excess(it, found)).collect();
         for other in self.replicas.iter().filter(|it| it.node != *node) {

@@ -152,7 +152,7 @@ fn verify(store: &Store, mut found: Inspection, deadline: Instant) -> io::Result
             store.read_intact(group, last..end, 1)?.pop().map(|it| it.header.next_offset());
         let ends = damage.holes.iter().map(|hole| hole.offsets.end).chain(intact);
         found.end.last = (outline.last().map_or(0, |last| last.term.get()), last.get());
-        // Packs hold records from before the purge point.
+        // A log with packs may start at 0, because packs hold records from before the purge point.
         let has_packs = Remains::of(store.state(), group).pack_index()?.is_some();
         found.end.log_start = if has_packs { 0 } else { start.get() };
         found.end.end = ends.fold(start, Offset::max).get();

@@ -86,7 +86,8 @@ impl MetadataRecovery {
             for command in commands {
                 lost_changes.extend(apply_after_loss(&mut image, command)?);
             }
-            // A lost registration would leave a broker's id open to any disk.
+            // Register the known peers again, because a lost registration would let any disk claim
+            // that broker's id.
             for peer in identity::peers(store.state())? {
                 if image.broker(peer.id).is_none() {
                     image.apply(Command::Register(peer)).ok();
@@ -105,7 +106,8 @@ impl MetadataRecovery {
         } else if rival.is_none() {
             check_no_quorum(&voters, remains)?;
         }
-        // An earlier release would take the logs of skipped groups for those of deleted topics.
+        // Raise the feature level, because an earlier release would mistake the logs of skipped
+        // groups for those of deleted topics.
         let raises_level_to = image.is_below_floor().then_some(FLOOR_LEVEL);
         for command in [
             Command::Finalize { software: Software::floor() },
@@ -149,8 +151,8 @@ impl MetadataRecovery {
         let Self { mut report, lost, image, fork, term } = self;
         report.recovery = Some(fork.number);
         record_recovery(store.dir(), &lost, &json!(report))?;
-        // Damage may have taken the term of an earlier recovery, and two survivors with equal logs
-        // must not lead in the same term.
+        // Derive the term from the fork number too, because damage may have erased the term of an
+        // earlier recovery, and two survivors with equal logs must not lead in the same term.
         let term =
             Term::new(term.get() + 2 * RECOVERY_EPOCH_STEP + fork.number % RECOVERY_EPOCH_STEP);
         let at = Position::new(term, fork.first_index());
@@ -190,7 +192,7 @@ pub fn check_rejoin(store: &Store, number: u64) -> io::Result<()> {
 /// Removes the node's metadata log, so that it copies the recovered one. All other logs stay.
 pub fn rejoin_metadata(store: &Store, number: u64) -> io::Result<()> {
     check_rejoin(store, number)?;
-    // Only this record keeps the names of the logs that the recovered metadata does not have.
+    // Record the names of the logs, because the recovered metadata may not have them.
     let image = Contents::read(store)?.image;
     let logs =
         store.groups()?.into_iter().map(|it| json!({ "group": it, "log": image.name_of(it) }));
@@ -199,7 +201,7 @@ pub fn rejoin_metadata(store: &Store, number: u64) -> io::Result<()> {
         &[],
         &json!({ "rejoined": number, "logs": logs.collect::<Vec<_>>() }),
     )?;
-    // An initial member with an empty log would bootstrap the group again.
+    // Clear the initial members, because one with an empty log would bootstrap the group again.
     Identity { founders: Vec::new(), ..read_identity(store)? }.write(store.state())?;
     store.remove(METADATA_GROUP)?;
     // The halt is cleared last, so that a crash cannot leave the diverged log without it.

@@ -38,7 +38,8 @@ impl Contents {
         // An interrupted recovery may have removed the log without creating the new one.
         finish_replacement(store)?;
         let mut contents = Self::default();
-        // This repairs the headers that the files can reconstruct.
+        // Called for its side effect: it repairs the headers that can be reconstructed from the
+        // files.
         store.damage(METADATA_GROUP)?;
         let log = match store.log(METADATA_GROUP) {
             Ok(log) => Some(log),
@@ -49,8 +50,8 @@ impl Contents {
             Err(error) => return Err(error),
         };
         contents.restore_checkpoint(store)?;
-        // The whole log is read, so that all its damage is known. The interval between checkpoints
-        // limits the entries that are kept.
+        // Read the whole log to find all damage, but keep only the entries after the checkpoint,
+        // whose number the checkpoint interval limits.
         let is_kept = |it: &StoredEntry| it.header.position.index >= contents.next_index();
         let entries = store.intact_entries(METADATA_GROUP, Index::ZERO..Index::new(u64::MAX));
         let entries: Vec<_> =
@@ -59,7 +60,8 @@ impl Contents {
         if !damage.is_empty() {
             contents.damage = Some(damage.to_string());
         }
-        // A crash can leave stale entries behind a snapshot that was just installed.
+        // Skip entries of earlier terms, which a crash can leave behind a snapshot that was just
+        // installed.
         let checkpoint_term = contents.term;
         for entry in entries.into_iter().filter(|it| it.header.position.term >= checkpoint_term) {
             contents.bridge(&damage.holes, entry.header.position.index)?;
@@ -154,7 +156,8 @@ impl Replacement {
         for (number, chunk) in (0_u32..).zip(image.encode().chunks(CHUNK_BYTES)) {
             state.put(Table::Node, &[IMAGE_PREFIX, &number.to_be_bytes()].concat(), chunk)?;
         }
-        // The state store keeps the order of writes, so this row implies all chunks.
+        // Write this row last. The state store keeps the order of writes, so the row's presence
+        // proves that all chunks are stored.
         state.put(Table::Node, REPLACEMENT_KEY, &codec::encode(self))?;
         state.durable_flush()?;
         finish_replacement(store)
@@ -175,7 +178,8 @@ pub(crate) fn finish_replacement(store: &Store) -> io::Result<()> {
         image.collect(),
     )?;
     Halt::clear(state)?;
-    // The row goes before the image, or a crash could repeat the replacement with a partial image.
+    // Delete the row before the image, or a crash could repeat the replacement with a partial
+    // image.
     state.delete(Table::Node, REPLACEMENT_KEY)?;
     delete_image(state)?;
     state.durable_flush()

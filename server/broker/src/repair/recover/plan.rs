@@ -111,7 +111,8 @@ fn place(
     let kept = [survivor].into_iter().chain(others).take(placement.replicas.len());
     projection.set_target(group, kept.collect());
     while projection.target(group).len() < placement.replicas.len() {
-        // Only this move records the replication factor, so it is better to wait for space.
+        // Fall back to a broker without space and let the move wait, because only this move records
+        // the replication factor.
         let is_unused = |node: &NodeId| remains(*node) && !projection.target(group).contains(node);
         let fallback = image.brokers().map(|broker| broker.id).find(is_unused);
         let chosen = projection.choose(group, None, Purpose::Explicit, remains);
@@ -120,7 +121,8 @@ fn place(
     }
     let mut replicas = projection.target(group).to_vec();
     if replicas.len().is_multiple_of(2) {
-        // Two replicas tolerate no more failures than one.
+        // Keep the count odd, because an even one tolerates no more failures than one replica
+        // fewer.
         replicas.pop();
     }
     replicas

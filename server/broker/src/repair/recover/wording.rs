@@ -4,7 +4,7 @@ use super::choice::{Case, Dropped, Extent, Obstacle, Replica, Warning};
 use raft::NodeId;
 
 pub(super) fn describe_obstacle(case: &Case, obstacle: &Obstacle) -> String {
-    // The name of a coordinator begins with its flag.
+    // A coordinator's name begins with `coordinator`, so `--` turns it into the flag.
     let flag = if case.is_coordinator { "--" } else { "--partition " };
     let command = format!("ottla recover apply --cluster ID {flag}{} --from", case.name);
     let accept = |risk: String, source: &NodeId, drops_entries: bool| {

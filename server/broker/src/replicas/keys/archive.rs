@@ -22,7 +22,7 @@ impl Replicas {
         let has_level = || self.router.image().has_level(KEY_ARCHIVE_LEVEL);
         let Some(work) = producers.archive_work(batch, has_level) else { return Ok(None) };
         let (partition, topic) = self.partition(target)?;
-        // A follower needs no index, and its claim names the leader.
+        // Skip the index on a follower, where the later claim fails and names the leader.
         if !partition.is_leader() && partition.raft_group().leading(deadline).await.is_err() {
             return Ok(None);
         }
@@ -34,14 +34,15 @@ impl Replicas {
         }
         // Boxed, because few batches get here.
         let slow_path = Box::pin(async {
-            // An index without memory must stop the archive from growing.
+            // Recall first, so that an index without memory fails the request before the archive
+            // grows.
             let _earlier = archive.recall(id, context).await?;
             if work != ArchiveWork::LookUp {
                 let window = topic.settings.idempotency_window();
                 let must_wait = work == ArchiveWork::AwaitRoom;
                 archive.extend(|| producers.due_run(batch), window, must_wait, context).await;
             }
-            // The new run may seem to have the key.
+            // Recall again, because the index may match the key to the new run too.
             archive.recall(id, context).await
         });
         Ok(Some(slow_path.await?))

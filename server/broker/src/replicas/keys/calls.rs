@@ -170,7 +170,8 @@ impl Serve<ClaimKey> for Replicas {
                 return Err(out_of_sequence(target, rejection).into());
             }
             topic.settings.check_not_registry("write to")?;
-            // A claim is small, and may precede a dead letter or records for another partition.
+            // Use high priority, because a claim is small and may precede a dead letter or records
+            // for another partition.
             self.check_disk_space(target, Priority::High)?;
             self.copies.admit_writer(&target.name, topic.id, deadline).await?;
         }

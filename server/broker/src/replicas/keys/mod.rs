@@ -62,7 +62,8 @@ fn relate(attempt: Stamp, earlier: KeyUse, homes: u32) -> Relation {
         KeyUse::Stamped(first) if first.fingerprint == attempt.fingerprint => {
             Relation::Retry(layout_of(first))
         }
-        // The topic had as many partitions as homes when stamps began.
+        // Assume that an unstamped attempt used `homes` partitions, which was the topic's count
+        // when stamps were introduced.
         KeyUse::Unstamped if layout_of(attempt).is_some_and(|count| count != homes) => {
             Relation::Retry(Some(homes))
         }

@@ -239,8 +239,8 @@ impl Tiering {
         let TierBounds { local_start, remote_end } = bounds_of(partition);
         let (mut sealed, active) = group.log().segment_ends();
         let local_bytes = sealed.iter().chain(&active).map(|it| it.bytes).sum();
-        // Segments that the policy keeps back on purpose do not lag. Those behind an open
-        // transaction do.
+        // Segments that the policy holds back on purpose do not count as lag, but those behind an
+        // open transaction do.
         let is_due = policy.next_object(&tier, &sealed, u64::MAX).is_some();
         sealed.retain(|it| is_due && it.marker.next_offset.get() > remote_end);
         let oldest_ms = sealed.iter().find_map(|it| it.appended_ms);
