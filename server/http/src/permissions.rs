@@ -84,7 +84,8 @@ impl RequiredPermission {
 
     /// Returns whether the request is recorded in the audit log.
     pub(super) fn is_audited(self, method: &Method) -> bool {
-        // Such a request can create the topic named in its body.
+        // Audit a POST that needs only authentication, because it can create the topic named in its
+        // body.
         (self == Self::Authenticated && method == Method::POST)
             || matches!(
                 self,

@@ -112,8 +112,9 @@ impl<'a> RecordError<'a> {
     /// Creates the error entry for a record sent to `partition`.
     pub(super) fn new(partition: u32, error: &'a Error, has_key: bool) -> Self {
         let ErrorProperties { code: error_code, retriable, .. } = error.row();
-        // If only some partitions know the key, an earlier attempt was partitioned differently. If
-        // the topic is gone, that attempt may be in a successor that this node does not know.
+        // The outcome is unknown in two cases. If only some partitions know the key, an earlier
+        // attempt was partitioned differently. If the topic is gone, that attempt may be in a
+        // recreated topic that this node does not know.
         let may_be_stored = error.kind == ErrorKind::KeyReused
             || (has_key && error.kind == ErrorKind::UnknownTopic);
         let outcome =
@@ -310,7 +311,7 @@ fn request_id(headers: &HeaderMap) -> HeaderValue {
         (1..=ID_BYTES_MAX).contains(&id.len()) && id.as_bytes().iter().all(u8::is_ascii_graphic)
     });
     supplied.cloned().unwrap_or_else(|| {
-        // `Uuid::new_v4` makes a system call.
+        // Avoid `Uuid::new_v4`, because it makes a system call.
         let id = uuid::Builder::from_random_bytes(rand::random()).into_uuid();
         HeaderValue::from_str(id.hyphenated().encode_lower(&mut uuid::Uuid::encode_buffer()))
             .expect("a UUID is visible ASCII")

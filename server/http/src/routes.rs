@@ -23,7 +23,7 @@ macro_rules! routes {
             )),+],
             #[cfg(test)]
             described: {
-                // That macro resolves `axum` at the call site.
+                // Shadow `axum`, which `utoipa_axum::routes!` resolves at the call site.
                 use $crate::routes as axum;
                 let (schemas, paths, _) = utoipa_axum::routes!($($handler),+);
                 vec![(schemas, paths, ::axum::routing::MethodRouter::new())]

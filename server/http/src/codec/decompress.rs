@@ -179,7 +179,8 @@ pub(crate) fn records(
     }
     let kept = budget.decompressions.unfinished.get(batch);
     if let Some(records) = kept.filter(|records| records.len_bytes() <= bytes_max) {
-        // The cache may evict the records while they are in use.
+        // Reserve memory for cached records too, because the cache may evict them while they are in
+        // use.
         reservation.grow_to(records.len_bytes())?;
         return Ok((records, reservation));
     }
@@ -191,7 +192,7 @@ pub(crate) fn records(
         Err(error) => return Err(RecordDecodeError::Batch(error)),
     }
     let records = budget.decompressions.run_with_permit(|| {
-        // The other half of the memory is for the records in their next form.
+        // Use at most half of the memory, and leave the other half for converting the records.
         let capacity_max = bytes_max.min(budget.node_limit() / 2);
         let mut capacity = inline_max;
         loop {

@@ -220,7 +220,8 @@ impl TrackedSocket {
         let result = io(&mut self.socket);
         if matches!(result, Poll::Ready(Err(_))) {
             *has_failed = true;
-            // A receipt holds its own lock while it checks the socket.
+            // Unlock first to avoid a deadlock, because a receipt holds its own lock while it
+            // checks the socket.
             drop(has_failed);
             self.tracker.on_error();
         }

@@ -100,7 +100,8 @@ async fn handle_request(
     if let Some(stale) = error.and_then(|it| state.broker.cluster().stale_metadata_error(it)) {
         response = stale.into_response();
     }
-    // The metrics count the failure, whatever status an `EventSource` needs.
+    // Keep the original status for the metrics, because the response to an `EventSource` may get
+    // another one below.
     let status = response.status();
     let failed = event_source.as_ref().zip(response.extensions().get::<Error>());
     if let Some(retry) = failed.and_then(|(source, error)| source.retry_response(error)) {
@@ -121,8 +122,8 @@ async fn handle_request(
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     if response.status() == StatusCode::UNAUTHORIZED {
-        // The console has its own login form, and a page renews its ticket. A `Basic` challenge
-        // would make the browser prompt as well.
+        // Omit the `Basic` challenge, which would make the browser prompt for a password. The
+        // console has its own login form, and a page with a ticket renews the ticket.
         let challenge =
             if is_console || has_ticket { auth::TOKEN_CHALLENGE } else { auth::CHALLENGE };
         let challenge = HeaderValue::from_static(challenge);

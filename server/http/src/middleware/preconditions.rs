@@ -48,7 +48,8 @@ fn unsupported(method: &Method, route: &str, headers: &HeaderMap) -> Option<Head
         if EVALUATED.iter().any(|it| (&it.0, it.1, &it.2) == (method, route, name)) {
             values.count() > 1
         } else if method.is_safe() && *name == IF_NONE_MATCH {
-            // A poll has no tag, so the tags of a cache never match, and the condition holds.
+            // A poll has no ETag, so the tags that a cache sends never match and the condition
+            // holds. Only `*` is unsupported.
             values.any(|value| value == "*")
         } else {
             values.next().is_some()

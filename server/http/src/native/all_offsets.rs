@@ -90,7 +90,8 @@ pub(super) async fn import(
         let import = async {
             let name = GroupName::new(&group)?;
             principal.check_group(Operation::Read, &group)?;
-            // A validation precedes the creation of the topics, so it has no ids to check.
+            // Skip the rows in a validation, because it runs before the topics are created and so
+            // has no topic ids to check.
             let rows = if mode == ImportMode::Validate { Vec::new() } else { rows };
             check_topics(principal, image, &rows)?;
             state.broker.groups().import_offsets(name, (rows, mode), deadline).await

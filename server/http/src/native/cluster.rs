@@ -73,7 +73,8 @@ pub(super) async fn finalize(
 pub(super) async fn brokers(State(state): State<HttpState>) -> Result<Json<Brokers>, Error> {
     let cluster = state.broker.cluster();
     let brokers = cluster.view().brokers;
-    // A node that is still joining knows no broker, which must not look like their removal.
+    // Fail while this node is still joining, because an empty list would suggest that all brokers
+    // were removed.
     if brokers.is_empty() {
         cluster.check_caught_up()?;
     }

@@ -127,7 +127,7 @@ impl TopicParams {
         if self.isolation == Some(Isolation::Uncommitted) || self.rack.is_some() {
             return invalid("key and key_prefix exclude isolation=uncommitted and rack");
         }
-        // The parser of queries puts this in place of invalid bytes.
+        // The query parser replaces invalid UTF-8 with U+FFFD, so the original key is unknown.
         if text.contains(char::REPLACEMENT_CHARACTER) {
             return invalid(
                 "the key is not UTF-8, or has U+FFFD; pass it with key_encoding=base64",

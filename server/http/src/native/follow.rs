@@ -236,7 +236,8 @@ fn resume(
     position: &TopicPosition,
     all_partitions: bool,
 ) -> Result<(), Error> {
-    // An id with a tag was made by a node, and lacks only the partitions that were added since.
+    // A tagged event id comes from a node and lacks only the partitions that were added since, so
+    // read those from the start.
     if all_partitions && position.tag.is_some() {
         for fetch in &mut *fetches {
             fetch.from = FetchFrom::Earliest;

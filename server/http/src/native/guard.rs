@@ -101,7 +101,8 @@ impl GuardParams {
         change: GuardedChange,
         deletion: impl Future<Output = Result<(), Error>>,
     ) -> Result<Response, Error> {
-        // The response has no body, so a deletion that accepts every loss needs no count.
+        // Skip counting the losses if the request accepts all of them, because the response has no
+        // body to report them in.
         if self.consent()? != Consent::All
             && let Some(impact) = self.check(state, principal, &[change]).await?.impact
         {

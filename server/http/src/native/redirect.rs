@@ -63,7 +63,8 @@ fn to_broker(state: &HttpState, parts: &Parts, node: NodeId) -> Option<Response>
     let is_tls = ConnectionInfo::of(&parts.extensions).is_some_and(|it| it.is_tls);
     let scheme = if is_tls { "https" } else { "http" };
     let image = state.broker.cluster().metadata();
-    // From the client's machine, the address may lead to another cluster, which then refuses.
+    // Add the cluster id, so that the request is refused if the address leads to another cluster
+    // from the client's machine.
     let separator = if parts.uri.query().is_some() { '&' } else { '?' };
     let cluster = format!("{separator}cluster_id={}", image.cluster());
     let location = HeaderValue::from_str(&format!("{scheme}://{address}{path}{cluster}")).ok()?;

@@ -58,7 +58,7 @@ struct BaseApiDoc;
 fn the_stored_description_matches_the_annotations() {
     let base = OpenApiRouter::with_openapi(BaseApiDoc::openapi());
     let parts = crate::all_routes().described.into_iter();
-    // A merge keeps the first of two schemas with one name, which is the released one.
+    // If two schemas have the same name, `merge` keeps the first, which is the released one.
     let router = parts.fold(base, |all, part| all.merge(OpenApiRouter::new().routes(part)));
     let generated = finalize(router.into_openapi()).to_pretty_json().unwrap() + "\n";
     if std::env::var_os("UPDATE_REFERENCE").is_some() {

@@ -107,8 +107,8 @@ impl SchemaDecoder {
                         job.schemas.insert(frame.id, lookup);
                     }
                     if job.is_rest_proxy {
-                        // These clients do not expect an error per record, and would commit past
-                        // it.
+                        // Fail the whole request, because REST Proxy clients do not expect an error
+                        // per record and would commit past it.
                         job.source.check_available()?;
                     }
                     job.time_left = job.time_left.saturating_sub(started.elapsed());

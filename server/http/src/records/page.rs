@@ -72,7 +72,8 @@ pub(super) fn fill_page_before(
     end_offset: Option<i64>,
     mut render: impl FnMut(&mut BytesMut, &RecordRef<'_>, u64),
 ) -> Result<PageEnd, Error> {
-    // A page that was decoded with schemas, and so has an end, already holds memory of its own.
+    // Skip the check for a page that was decoded with schemas, which has an `end_offset` and
+    // already holds memory of its own.
     if buf.reservation().bytes() == 0 && !fetched.batches.is_empty() && end_offset.is_none() {
         buf.reservation().budget().check_connection_share()?;
     }
@@ -122,7 +123,8 @@ pub(super) fn fill_page_before(
             }
             let record_start = buf.len();
             render(buf, &record, end.records);
-            // The estimate of a small record ignores its escapes.
+            // Reserve the rendered size, because the estimate for a small record ignores escape
+            // sequences.
             let needed = buf.len();
             if let Err(busy) = buf.reservation().grow_to(needed) {
                 buf.truncate(record_start);

@@ -117,7 +117,8 @@ impl Submission<'_> {
         let earlier = request.resume(self.state.broker.replicas(), self.terms.deadline).await?;
         Ok(match self.attempt(format, append.attempt_of(earlier.ok_or(refusal)?)).await {
             Ok(sent) => match sent.0.common_error() {
-                // The home had forgotten the key, or the first attempt was unstamped.
+                // The key's home partition had forgotten the key, or the first attempt was
+                // unstamped.
                 Some(error) if error.kind == ErrorKind::KeyReused => {
                     Submitted::Unrepeatable(error.clone())
                 }

@@ -147,7 +147,8 @@ impl NewSchema {
             *subject = default_context_subject(subject)?.to_owned();
             request.principal.check_subject(Operation::Describe, subject)?;
         }
-        // An empty object keeps a new version from inheriting.
+        // Keep an empty object, because it stops a new version from inheriting the previous
+        // version's value.
         let json = |value: Value| match value {
             _ if has_content(&value) => Some(value.to_string()),
             Value::Object(_) => Some("{}".to_owned()),

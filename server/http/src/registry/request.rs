@@ -108,7 +108,7 @@ impl RegistryRequest {
     /// Returns whether a list includes a subject.
     pub(super) fn lists(&self, subject: &str) -> bool {
         let prefix = self.subject_parameter("subjectPrefix").unwrap_or_default();
-        // Confluent's tools select all schema contexts in this way.
+        // Strip `:*:`, with which Confluent's tools select all schema contexts.
         subject.starts_with(prefix.trim_start_matches(":*:"))
             && self.principal.sees_subject(subject)
     }

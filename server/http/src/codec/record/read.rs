@@ -95,7 +95,8 @@ struct RawJsonRecord<'a> {
     value_schema: Option<&'a RawValue>,
     #[serde(borrow, default)]
     topic: Option<&'a RawValue>,
-    // A null would turn the missing version of a new key into an unguarded write.
+    // Reject null. A client that passes the missing version of a new key would otherwise make an
+    // unconditional write.
     #[serde(default, deserialize_with = "text")]
     if_match: Option<String>,
     #[serde(default, deserialize_with = "text")]

@@ -148,7 +148,8 @@ pub(super) async fn lag_history(
     GroupPath(group): GroupPath,
 ) -> Result<Json<LagHistory>, Error> {
     let mut samples = state.broker.monitor().lag_history(group.as_str()).await;
-    // A sample is a sum over all topics of the group, from which a hidden one cannot be subtracted.
+    // Return no samples if the group may read a hidden topic, because a sample is a sum over all
+    // its topics.
     let is_hidden = |topic: &str| !principal.sees(ResourceKind::Topic, topic);
     let image = state.broker.cluster().metadata();
     if !samples.is_empty() && image.topics().any(|(topic, _)| is_hidden(topic.as_str())) {

@@ -199,8 +199,8 @@ impl GroupStream {
             return Ok(self.framing.heartbeat());
         }
         let resumed = self.commit_resumed(&assignment).await?;
-        // A page skips the confirmed records only in the partitions that it could read. The member
-        // would start the others at its earlier position.
+        // Seek the resumed partitions that the page did not read. The page skips the confirmed
+        // records only in the others, so the member would start these at its earlier position.
         let unread = resumed.into_iter().filter(|(at, _)| !position.contains_key(at));
         let unread: Vec<_> = unread.map(|(at, next)| (at, SeekTo::Offset(next))).collect();
         if !unread.is_empty() {

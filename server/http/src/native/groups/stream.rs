@@ -147,7 +147,7 @@ pub(super) async fn stream(
     let auto_commit = query.auto_commit.unwrap_or(false).then(AutoCommit::new);
     let decoder = PageDecoder::new(query.decode, &state);
     let source = state.broker.replicas().read_source(query.rack.as_deref());
-    // Only a client that asks for it continues in a recreated topic.
+    // Continue in a recreated topic only if the client has explicitly requested `earliest`.
     let resets = query.auto_offset_reset == Some(OffsetReset::Earliest);
     let join = principal.attach_origin(query.into_join(group.clone())?);
     principal.check_subscription(&join.subscription)?;

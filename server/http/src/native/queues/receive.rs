@@ -133,8 +133,8 @@ pub(super) async fn receive(
     let mut page = QueuePage::new(&budget, &state.limits)?;
 
     let acknowledging = queues.settle(&queue, &receipts, &Disposition::Acknowledge, deadline);
-    // The acknowledgements share a replication round with the receive, unless they decide what it
-    // gets.
+    // Acknowledge and receive concurrently, so that they share a replication round. With key
+    // ordering, acknowledge first, because that decides which records are available.
     let acks;
     let mut result;
     if queue.settings.order_by_key {
@@ -148,12 +148,12 @@ pub(super) async fn receive(
         .await;
         if result.is_ok() && page.records == 0 && !receipts.is_empty() && parameters.wait.is_zero()
         {
-            // The locks that the acknowledgements have ended may have been the limit.
+            // Try again, because the locks that were just released may have used up the limit.
             result = fill(&state, &principal, &name, parameters, query.decode, &mut page).await;
         }
     }
-    // An error would deny that the acknowledgements took effect. If it persists, the next request
-    // reports it.
+    // Hide an error of the receive if there were acknowledgements, because it would suggest that
+    // they failed. If it persists, the next request reports it.
     if receipts.is_empty() {
         result?;
     }
