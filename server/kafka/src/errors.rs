@@ -57,7 +57,8 @@ pub(super) fn of_produce(failure: &NotServed) -> ErrorCode {
 pub(super) fn of_transactional_produce(failure: &NotServed, version: i16) -> ErrorCode {
     let NotServed::Failed(error) = failure else { return of_produce(failure) };
     if matches!(error.kind, ErrorKind::ConcurrentTransactions | ErrorKind::NotReady) {
-        // Clients retry this code without looking for another leader, which would not help.
+        // Clients retry this code on the same leader, which is right because another would not
+        // help.
         return ErrorCode::NOT_ENOUGH_REPLICAS;
     }
     if error.kind == ErrorKind::InvalidTransactionState && version >= ABORTABLE_PRODUCE_VERSION_MIN
@@ -174,7 +175,8 @@ pub(super) fn of_transactional_offsets(error: &ClassicError, version: i16) -> Er
         ErrorCode::GROUP_ID_NOT_FOUND,
     ];
     if not_current.contains(&code) {
-        // Producers treat these as fatal. After this code, they abort the transaction and go on.
+        // Producers treat those codes as fatal. After `ILLEGAL_GENERATION`, they abort the
+        // transaction and continue.
         return ErrorCode::ILLEGAL_GENERATION;
     }
     if code == ErrorCode::INVALID_TXN_STATE && version >= ABORTABLE_OFFSETS_VERSION_MIN {

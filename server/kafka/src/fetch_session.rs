@@ -257,8 +257,8 @@ impl FetchSession {
         }
         response.responses.retain(|topic| !topic.partitions.is_empty());
         response.session_id = self.id;
-        // The client cannot rotate a list that it does not send, so a partition with a backlog
-        // would fill every response.
+        // Move the served partitions to the back. The client cannot rotate a list that it does not
+        // send, so a partition with a backlog would otherwise fill every response.
         self.active.append(&mut served);
     }
 }

@@ -63,7 +63,8 @@ async fn read_partitions(
 ) -> Option<FetchReadResults> {
     let image = client.broker().cluster().metadata();
     if let Some(session) = &mut session {
-        // No watcher reports a lost quorum, or a follower that the client could now use.
+        // The watchers of parked partitions report neither a lost quorum nor a follower that the
+        // client could now use, so an unsettled session reads all partitions periodically.
         let is_settled =
             client_rack(request).is_none() && client.broker().replicas().all_leaders_have_quorum();
         session.select_partitions(request, image.revision(), is_settled);
@@ -312,7 +313,8 @@ fn partition_data(read: Result<PartitionRead, NotServed>, isolation: Isolation) 
     PartitionData {
         high_watermark: lookup::offset(fetched.tail.high_watermark),
         last_stable_offset: lookup::offset(last_stable_offset),
-        // Some clients drop the listed transactions whatever their isolation level.
+        // List aborted transactions only for committed reads, because some clients drop their
+        // records whatever the isolation level.
         aborted_transactions: (isolation == Isolation::Committed).then(|| aborted.collect()),
         log_start_offset: lookup::offset(fetched.tail.log_start),
         records: fetched

@@ -37,7 +37,8 @@ pub(crate) async fn is_malformed(batch: Bytes, failure: &NotServed) -> bool {
     if !matches!(failure, NotServed::Failed(error) if error.kind == ErrorKind::CorruptBatch) {
         return false;
     }
-    // The checksum is checked before the attributes, so this also holds in a transaction.
+    // `check` verifies the checksum before the attributes, so it also works for a transactional
+    // batch.
     let checked = blocking(move || RecordBatch::check(batch)).await;
     !matches!(checked, Ok(Err(BatchError::Crc { .. })))
 }
