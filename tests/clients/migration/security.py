@@ -160,13 +160,16 @@ def a_weaker_user_does_not_take_hidden_for_deleted(kafka, ottla, _):
 
     promote = ["mirror", "promote", *source(kafka, weak, "tenant-open"), "--later-offsets", "rewind"]
     assert_mentions(ottla.fail(*promote), "unseen", "may not describe")
-    ottla.run(*promote, "--accept-loss", "offsets")
+    assert_mentions(ottla.fail(*promote, "--accept-loss", "offsets"), "ACLs of Kafka cannot be compared", "--accept-loss acls")
+    ottla.run(*promote, "--accept-loss", "offsets,acls")
     assert_equal(ottla.committed("unseen"), {("tenant-open", 0): (3, "")})
 
     ottla.run("mirror", "promote", *source(kafka, full, "tenant-closed"))
     for command in ("verify", "promote"):
         assert_mentions(ottla.fail("mirror", command, *source(kafka, weak, "tenant-.*")), "tenant-closed", "may not describe")
-    ottla.run("mirror", "verify", *source(kafka, weak, "tenant-open"))
+    verify = ["mirror", "verify", *source(kafka, weak, "tenant-open")]
+    assert_mentions(ottla.fail(*verify), "ACLs of Kafka cannot be compared")
+    ottla.run(*verify, "--accept-loss", "acls")
     without_topics = source(kafka, weak)[:-2]
     assert_mentions(ottla.fail("mirror", "verify", *without_topics, "--accept-loss", "records"), "Describe on the cluster")
 

@@ -172,7 +172,8 @@ impl<'a> Account<'a> {
                      auto.offset.reset, but here it resumes at the end; reset it in Kafka"
                 ));
             }
-            let copy_start = copy.and_then(|it| ends_of(it)).map_or(0, |it| it.log_start_offset);
+            let copy_start =
+                copy.and_then(|it| ends_of(it)).map_or(0, |ends| ends.log_start_offset);
             let unread = next.max(ends.log_start_offset)..copy_start.min(ends.high_watermark);
             if !unread.is_empty() {
                 self.add(LossKind::Records, format!(
@@ -192,9 +193,10 @@ impl<'a> Account<'a> {
         copies_acls: bool,
     ) -> Result<(), Error> {
         let mut acls = match kafka.acls().await {
-            // A tenant of a shared cluster can neither read nor copy its ACLs.
+            // The denial shows that Kafka enforces ACLs, which the target may lack.
             Err(error) if is_denied(&error) => {
-                self.lines.push(format!("! the ACLs of Kafka are not compared: {error}"));
+                let reason = format!("the ACLs of Kafka cannot be compared: {error}");
+                self.judge(LossKind::Acls, Verdict::Unknown(reason));
                 return Ok(());
             }
             acls => acls?,
@@ -338,7 +340,7 @@ impl<'a> Account<'a> {
             }
             let own = RemoteLog::new(self.target, &topic, copy.id, number);
             let start =
-                ends.log_start_offset.max(copied.flatten().map_or(0, |it| it.log_start_offset));
+                ends.log_start_offset.max(copied.flatten().map_or(0, |copy| copy.log_start_offset));
             let tail = compare::last_records(log, &own, start..ends.high_watermark).await?;
             if matches!(tail, LogTailComparison::Differs(_)) {
                 return Ok(true);
