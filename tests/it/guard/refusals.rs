@@ -293,10 +293,16 @@ async fn a_copied_offset_retention_needs_consent_for_groups_with_unread_records(
     let value =
         async || target.run_ok("config get offset-retention-ms").await.result["value"].take();
     let initial = value().await;
-    for command in [format!("backup restore {path}"), source.mirror_command("--once")] {
-        let command = format!("{command} --include settings");
-        let refusal = target.run_failing(&command, 5, "--accept-loss offsets").await;
-        assert!(refusal.stderr.contains("group g would miss"), "{command}: {refusal:?}");
+    for (command, mode) in
+        [(format!("backup restore {path}"), ""), (source.mirror_command(""), "--once")]
+    {
+        let dry_run = format!("{command} --dry-run --include settings");
+        let command = format!("{command} {mode} --include settings");
+        for command in [&dry_run, &command] {
+            let refusal = target.run_failing(command, 5, "--accept-loss offsets").await;
+            assert!(refusal.stderr.contains("group g would miss"), "{command}: {refusal:?}");
+        }
+        target.run_ok(&format!("{dry_run} --accept-loss offsets")).await;
         assert_eq!(value().await, initial);
         assert_eq!(target.topic("copied").await, None);
 

@@ -270,6 +270,8 @@ impl<'a> Restore<'a> {
         if !self.options.dry_run {
             return self.apply(plan, reporter).await.map(RestoreOutcome::Restored);
         }
+        let target = self.session.target();
+        plan.cluster_state.check_settings(target, self.options.may_lose_offsets).await?;
         Ok(RestoreOutcome::Planned(RestoreDryRun {
             snapshot: self.snapshot.name(),
             dry_run: true,
@@ -428,7 +430,9 @@ impl<'a> Restore<'a> {
         let omissions =
             general.cloned().chain(topics.flat_map(|it| self.snapshot.omissions_of(it)));
         let mut listed: BTreeSet<String> = lines.iter().cloned().collect();
-        lines.extend(omissions.map(|it| format!("! {it}")).filter(|it| listed.insert(it.clone())));
+        lines.extend(
+            omissions.map(|it| format!("! {it}")).filter(|line| listed.insert(line.clone())),
+        );
         Ok(())
     }
 

@@ -41,7 +41,12 @@ pub(super) async fn dry_run(mirror: &Mirror<'_>) -> Result<MirrorDryRun, Error> 
     let mut failures = Vec::from_iter(mirror.check_hidden(Hidden::of(&view, &committed)).err());
     let topics = view.topics;
     match plan_cluster_state(mirror, &target, &ClusterWideState::default()).await {
-        Ok((plan, _)) => mirror.reporter.plan(&plan.lines)?,
+        Ok((plan, _)) => {
+            mirror.reporter.plan(&plan.lines)?;
+            let may_lose_offsets = mirror.source.may_lose_offsets();
+            failures
+                .extend(plan.check_settings(mirror.session.target(), may_lose_offsets).await.err());
+        }
         Err(failure) if failure.kind == ErrorKind::InvalidInput => return Err(failure),
         Err(failure) => failures.push(failure),
     }
@@ -64,7 +69,7 @@ pub(super) async fn dry_run(mirror: &Mirror<'_>) -> Result<MirrorDryRun, Error> 
 
     let copied: CopiedTopics = plans
         .iter()
-        .map(|it| (it.source.name.to_string(), (it.source.id, source_ends(it))))
+        .map(|plan| (plan.source.name.to_string(), (plan.source.id, source_ends(plan))))
         .collect();
     let queues = Box::pin(plan_queues(mirror, &target, copied)).await?;
     mirror.reporter.plan(&queues.lines())?;
@@ -95,7 +100,7 @@ async fn plan_topic(
 ) -> Result<TopicPlan, Error> {
     let (source, logs) = mirror.source.open(topic.clone())?;
     let plan = mirror.plan(source, &logs, target, &mirror.options.session.adopt).await?;
-    mirror.session.validate(&plan).await.map_err(|it| with_topic_name(&topic.name, it))?;
+    mirror.session.validate(&plan).await.map_err(|error| with_topic_name(&topic.name, error))?;
     Ok(plan)
 }
 
@@ -160,7 +165,11 @@ async fn plan_offsets(
 }
 
 fn source_ends(plan: &TopicPlan) -> Vec<u64> {
-    plan.source.partitions.iter().map(|it| it.map_or(u64::MAX, |it| it.high_watermark)).collect()
+    plan.source
+        .partitions
+        .iter()
+        .map(|ends| ends.map_or(u64::MAX, |it| it.high_watermark))
+        .collect()
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use super::remote::RemoteCluster;
 use crate::acl::validate_acl;
 use crate::error::{Error, ErrorKind};
 use crate::text::pluralize;
-use client::{AccessRule, QuotaEntry};
+use client::{AccessRule, Client, QuotaEntry};
 use jiff::Timestamp;
 use protocol::ErrorCause;
 use protocol::api::{Inventory, UserCredentials};
@@ -15,6 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of ACLs per request.
 const ACLS_PER_REQUEST: usize = 5000;
+const EXPIRY_HINT: &str = "the source's offset-retention-ms would make these groups of the target \
+                           expire; delete them first, or pass --accept-loss offsets";
 
 /// A kind of cluster-wide state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +53,8 @@ pub(crate) struct ClusterWideStatePlan {
 
 /// Indexes quotas by the entity that they apply to.
 pub(crate) fn quotas_by_entity(quotas: Vec<QuotaEntry>) -> BTreeMap<QuotaKey, QuotaEntry> {
-    let entity = |it: &QuotaEntry| (it.user.clone(), it.client_id.clone(), it.ip.clone());
+    let entity =
+        |quota: &QuotaEntry| (quota.user.clone(), quota.client_id.clone(), quota.ip.clone());
     quotas.into_iter().map(|quota| (entity(&quota), quota)).collect()
 }
 
@@ -176,16 +179,19 @@ impl ClusterWideState {
             let result = Password::import(&user.verifiers).map(drop);
             keep("user", result.map_err(|reason| format!("{name}: {reason}")))
         });
-        self.acls.retain(|rule| keep("ACL", validate_acl(rule).map_err(|it| it.message)));
+        self.acls.retain(|rule| keep("ACL", validate_acl(rule).map_err(|error| error.message)));
         self.quotas.retain(|(user, ..), _| {
             let user = user.as_deref().filter(|user| *user != "*");
             keep(
                 "quota",
-                user.map(UserName::referenced).transpose().map(drop).map_err(|it| it.message),
+                user.map(UserName::referenced).transpose().map(drop).map_err(|error| error.message),
             )
         });
         self.settings.retain(|name, value| {
-            keep("setting", check_live(name, Some(value)).map(drop).map_err(|it| it.to_string()))
+            keep(
+                "setting",
+                check_live(name, Some(value)).map(drop).map_err(|error| error.to_string()),
+            )
         });
         warnings
     }
@@ -276,6 +282,32 @@ impl ClusterWideStatePlan {
         lines
     }
 
+    fn changed_settings(&self) -> BTreeMap<String, Option<String>> {
+        let upserts = self.upserts.settings.iter();
+        let upserts = upserts.map(|(name, value)| (name.clone(), Some(value.clone())));
+        let removals = self.removals.settings.keys().map(|name| (name.clone(), None));
+        upserts.chain(removals).collect()
+    }
+
+    /// Fails if [`Self::apply_settings`] would be refused, and changes nothing.
+    pub(crate) async fn check_settings(
+        &self,
+        target: &RemoteCluster,
+        may_lose_offsets: bool,
+    ) -> Result<(), Error> {
+        let settings = &self.changed_settings();
+        if may_lose_offsets || settings.is_empty() {
+            return Ok(());
+        }
+        let change = |client: Client| async move { client.set_cluster_config(settings).await };
+        let impact = target.retry(|| target.guarded_client().preview(change)).await?;
+        if !impact.needs_acceptance {
+            return Ok(());
+        }
+        let losses: Vec<&str> = impact.losses.iter().map(|loss| loss.message.as_str()).collect();
+        Err(Error::new(ErrorKind::Conflict, losses.join("; ")).hint(EXPIRY_HINT))
+    }
+
     /// Applies the changes of broker settings. Without `may_lose_offsets`, it fails if they would
     /// make the offsets of a group with unread records expire.
     pub(crate) async fn apply_settings(
@@ -283,10 +315,7 @@ impl ClusterWideStatePlan {
         target: &RemoteCluster,
         may_lose_offsets: bool,
     ) -> Result<(), Error> {
-        let upserts = self.upserts.settings.iter();
-        let upserts = upserts.map(|(name, value)| (name.clone(), Some(value.clone())));
-        let removals = self.removals.settings.keys().map(|name| (name.clone(), None));
-        let settings: BTreeMap<_, _> = upserts.chain(removals).collect();
+        let settings = self.changed_settings();
         if settings.is_empty() {
             return Ok(());
         }
@@ -294,10 +323,7 @@ impl ClusterWideStatePlan {
         match target.retry(|| client.set_cluster_config(&settings)).await {
             Ok(_) => Ok(()),
             Err(error) if error.error_cause() == Some(ErrorCause::LossNotAccepted) => {
-                Err(Error::from(error).hint(
-                    "the source's offset-retention-ms would make these groups of the target expire; \
-                     delete them first, or pass --accept-loss offsets",
-                ))
+                Err(Error::from(error).hint(EXPIRY_HINT))
             }
             Err(error) => Err(error.into()),
         }
