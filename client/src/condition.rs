@@ -30,7 +30,7 @@ impl FromStr for Version {
     /// Also accepts an `ETag`, even if a proxy that compresses responses has marked it as weak.
     fn from_str(text: &str) -> Result<Self, Error> {
         let tag = text.strip_prefix("W/").unwrap_or(text);
-        let version = tag.strip_prefix('"').and_then(|it| it.strip_suffix('"')).unwrap_or(text);
+        let version = tag.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(text);
         // These characters would change the meaning of `If-Match`.
         let is_allowed = |byte: u8| byte.is_ascii_graphic() && !matches!(byte, b'"' | b',' | b'*');
         if version.is_empty() || !version.bytes().all(is_allowed) {

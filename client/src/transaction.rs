@@ -149,7 +149,7 @@ impl TransactionBuilder {
             generation: committer.and_then(|committer| committer.generation),
             offsets: offsets.into_iter().map(to_json).collect(),
         };
-        self.offsets = Some(offsets).filter(|it| !it.offsets.is_empty());
+        self.offsets = Some(offsets).filter(|group_offsets| !group_offsets.offsets.is_empty());
         self
     }
 

@@ -27,7 +27,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// openraft overwrites the commit position.
 pub(crate) fn detect(log: &Log) -> io::Result<Option<Position>> {
     let stored = log.note(Note::DoubtedEnd)?.map(|row| codec::decode(&row)).transpose()?;
-    let doubted = log.saved_committed()?.max(stored).filter(|it| Some(*it) > log.state().last);
+    let doubted =
+        log.saved_committed()?.max(stored).filter(|position| Some(*position) > log.state().last);
     if let Some(doubted) = doubted.filter(|it| Some(*it) != stored) {
         log.put_note(Note::DoubtedEnd, &codec::encode(&doubted))?;
     }

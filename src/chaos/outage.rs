@@ -52,7 +52,11 @@ impl Outage {
             .or_else(|| step.choose(leaders.iter().map(|(_, leader)| *leader)))
             .or_else(|| step.choose(NODES.into_iter()))
             .expect("the cluster has nodes");
-        let led: Vec<_> = leaders.into_iter().filter(|it| it.1 == node).map(|it| it.0).collect();
+        let led: Vec<_> = leaders
+            .into_iter()
+            .filter(|(_, leader)| *leader == node)
+            .map(|(partition, _)| partition)
+            .collect();
 
         let (action, verb) = if step.kind == FaultKind::Kill {
             (Action::Kill, "killed")
@@ -90,10 +94,11 @@ async fn leaders(usage: &Usage, client: &Client) -> Vec<(TopicPartition, u64)> {
         let Ok(topic) = TopicName::new(name) else { continue };
         // The program may have deleted the topic.
         let Ok(view) = client.describe(&topic).await else { continue };
-        for it in view.partitions {
-            if usage.partitions.contains(&(Arc::clone(name), it.partition)) {
-                let partition = TopicPartition::new(topic.clone(), PartitionId(it.partition));
-                leaders.extend(it.leader.map(|leader| (partition, leader)));
+        for described in view.partitions {
+            if usage.partitions.contains(&(Arc::clone(name), described.partition)) {
+                let partition =
+                    TopicPartition::new(topic.clone(), PartitionId(described.partition));
+                leaders.extend(described.leader.map(|leader| (partition, leader)));
             }
         }
     }

@@ -108,7 +108,9 @@ pub(super) fn check_runnable(name: &OsStr) -> Result<(), Failure> {
     let is_path = name.as_encoded_bytes().contains(&b'/');
     let candidates: Vec<PathBuf> = match std::env::var_os("PATH") {
         _ if is_path => vec![path.to_owned()],
-        Some(directories) => std::env::split_paths(&directories).map(|it| it.join(name)).collect(),
+        Some(directories) => {
+            std::env::split_paths(&directories).map(|directory| directory.join(name)).collect()
+        }
         // Without `PATH`, the system searches its default directories, so skip the check.
         None => return Ok(()),
     };

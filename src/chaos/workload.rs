@@ -28,7 +28,7 @@ const TIMEOUT: Duration = Duration::from_mins(2);
 pub(super) async fn run(urls: &[String]) -> Result<Exit, Failure> {
     let client = Client::new(urls, TIMEOUT);
     let topic = TopicName::new(TOPIC).expect("the name is valid");
-    if client.topics().await?.iter().all(|it| it.name != TOPIC) {
+    if client.topics().await?.iter().all(|existing| existing.name != TOPIC) {
         client
             .create(&topic, &NewTopic { partitions: Some(PARTITIONS), ..NewTopic::default() })
             .await?;

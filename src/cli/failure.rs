@@ -125,8 +125,8 @@ impl From<Error> for Failure {
         };
         // Report only an unknown outcome: an error otherwise implies that nothing was written.
         let was_not_read = error.error_cause() == Some(ErrorCause::TlsRequired);
-        let outcome =
-            Some(error.outcome()).filter(|it| *it == WriteOutcome::Unknown && !was_not_read);
+        let outcome = Some(error.outcome())
+            .filter(|outcome| *outcome == WriteOutcome::Unknown && !was_not_read);
         let is_explained = matches!(&error, Error::Lost(reason) if reason.before.is_some());
         let is_unanswered =
             error.no_response_cause() == Some(NoResponseCause::Silence) && !is_explained;

@@ -195,7 +195,8 @@ pub(super) fn translate(root: &Command, mut args: Vec<OsString>) -> Vec<OsString
     let mut rest = args.split_off((last_word + 1).min(args.len())).into_iter().peekable();
     let mut positionals = Vec::new();
     let mut others = Vec::new();
-    let command = path.split(' ').fold(root, |it, name| it.find_subcommand(name).unwrap_or(it));
+    let command =
+        path.split(' ').fold(root, |parent, name| parent.find_subcommand(name).unwrap_or(parent));
     // Flags without a complete command are left for the parser to reject.
     while !command.has_subcommands()
         && let Some(arg) = rest.next_if(|arg| arg != "--")

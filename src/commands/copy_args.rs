@@ -34,7 +34,7 @@ impl SessionArgs {
 fn parse_session_timeout(text: &str) -> Result<Duration, String> {
     let allowed = Duration::from_secs(1)..=Duration::from_mins(1);
     Some(duration::parse(text)?)
-        .filter(|it| allowed.contains(it))
+        .filter(|parsed| allowed.contains(parsed))
         .ok_or("expected 1s to 1m".to_owned())
 }
 

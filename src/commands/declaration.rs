@@ -308,7 +308,7 @@ async fn review_step(
         client.preview(|client| async move { apply_step(step, &client).await }).await?;
     impact.losses.retain(|loss| {
         let key = (loss.kind, &loss.topic, &loss.reader);
-        shown.losses.iter().all(|it| (it.kind, &it.topic, &it.reader) != key)
+        shown.losses.iter().all(|other| (other.kind, &other.topic, &other.reader) != key)
     });
     let is_lossy = guard::warn(&impact, output);
     output.confirm(is_sure || !is_lossy, "Apply the rest of the file?").await?;
@@ -381,7 +381,7 @@ fn diff(current: &Declaration, desired: &Desired, prune: bool) -> Result<Vec<Dif
     let committed = current.commits()?;
     for (group, mut commits) in desired.commits()? {
         let existing: BTreeMap<_, _> =
-            committed.get(group).into_iter().flatten().map(|it| (&it.at, it)).collect();
+            committed.get(group).into_iter().flatten().map(|commit| (&commit.at, commit)).collect();
         // If the offsets are equal and the file has no metadata, keep the existing metadata.
         commits.retain(|commit| {
             existing.get(&commit.at).is_none_or(|existing| {

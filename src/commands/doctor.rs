@@ -291,7 +291,8 @@ async fn check_events(client: &Client) -> Vec<Finding> {
         Ok(events) => events,
         Err(error) => return vec![Finding::not_checked("events", error.into())],
     };
-    let last = |kind: &str| events.iter().rfind(|event| event.kind == kind).map(|it| &it.text);
+    let last =
+        |kind: &str| events.iter().rfind(|event| event.kind == kind).map(|event| &event.text);
     let slow = last("slow-requests").map(|text| {
         let advice = "the node logs show what each slow request waited for";
         Finding::new("slow requests", text).with_advice(Level::Note, advice)

@@ -53,7 +53,8 @@ impl Content {
     /// Returns whether a top-level entry, or a neighbour of the audit file, is part of the content.
     fn includes(self, path: &Path, name: &str) -> bool {
         let extends = |base: &str, separators: &[char]| {
-            name.strip_prefix(base).is_some_and(|it| it.is_empty() || it.starts_with(separators))
+            name.strip_prefix(base)
+                .is_some_and(|suffix| suffix.is_empty() || suffix.starts_with(separators))
         };
         match self {
             Self::Data => DATA_NAMES.iter().any(|base| extends(base, &['.'])),
@@ -98,7 +99,7 @@ impl Content {
     fn command(self, root: PathBuf, mut open: Vec<PathBuf>) -> String {
         // Suggest changing the root only if it has the same owner as the entries. The node's user
         // cannot change a volume root that belongs to another user.
-        let owner = |path: &Path| fs::metadata(path).map(|it| it.uid()).ok();
+        let owner = |path: &Path| fs::metadata(path).map(|metadata| metadata.uid()).ok();
         let is_covered = |path: &PathBuf| path.starts_with(&root) && owner(path) == owner(&root);
         if self == Self::Data && open.iter().all(is_covered) {
             open = vec![root];
@@ -131,9 +132,9 @@ fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 /// Returns whether others can enter this directory or read this file, once they have reached it.
 /// They need not be able to list a directory, because the names in it are predictable.
 fn admits_others(path: &Path) -> io::Result<bool> {
-    Ok(if_present(fs::symlink_metadata(path))?.is_some_and(|it| {
-        (it.is_dir() && it.mode() & OTHERS_SEARCH != 0)
-            || (it.is_file() && it.mode() & OTHERS_READ != 0)
+    Ok(if_present(fs::symlink_metadata(path))?.is_some_and(|metadata| {
+        (metadata.is_dir() && metadata.mode() & OTHERS_SEARCH != 0)
+            || (metadata.is_file() && metadata.mode() & OTHERS_READ != 0)
     }))
 }
 

@@ -145,7 +145,8 @@ pub(crate) async fn leader_changes(
     expected_leader: &impl Fn(&PartitionView) -> Option<u64>,
 ) -> Result<Vec<PlannedMove>, Failure> {
     let mut changes = Vec::new();
-    let names = client.topics().await?.into_iter().filter_map(|it| TopicName::new(&it.name).ok());
+    let names =
+        client.topics().await?.into_iter().filter_map(|topic| TopicName::new(&topic.name).ok());
     for name in names.filter(|name| topic.is_none_or(|topic| topic == name)) {
         let described = client.describe(&name).await?;
         let preferred = brokers_in_leader_rack(client, &described).await?;

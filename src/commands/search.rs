@@ -233,7 +233,7 @@ async fn skip_unreachable(
         return Err(error);
     }
     let (_, missing) =
-        look_up_each(search.unfinished(), |it| client.log_offsets(topic, it)).await?;
+        look_up_each(search.unfinished(), |partition| client.log_offsets(topic, partition)).await?;
     for partition in missing.keys() {
         search.skip(*partition);
     }

@@ -263,7 +263,8 @@ async fn start(
 /// Returns whether no flag, variable or file sets the address of the Kafka listener.
 fn is_kafka_unset(config: &Config, file: Option<&Path>) -> bool {
     let in_arguments = args::command().try_get_matches().is_ok_and(|matches| {
-        let source = matches.subcommand_matches("server").and_then(|it| it.value_source("kafka"));
+        let source =
+            matches.subcommand_matches("server").and_then(|server| server.value_source("kafka"));
         source.is_some_and(|source| source != ValueSource::DefaultValue)
     });
     let file =

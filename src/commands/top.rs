@@ -140,7 +140,8 @@ fn compute_rates(
     let mut topics: BTreeMap<&str, TopicRates> = BTreeMap::new();
     for node in current {
         for topic in &node.topics {
-            let previous_topics = find_previous(node.node).into_iter().flat_map(|it| &it.topics);
+            let previous_topics =
+                find_previous(node.node).into_iter().flat_map(|earlier| &earlier.topics);
             let baseline =
                 previous_topics.into_iter().find(|it| it.topic == topic.topic).unwrap_or(topic);
             let rate =
@@ -153,9 +154,9 @@ fn compute_rates(
                 fetched_bytes_per_second: 0,
             });
             totals.log_bytes += topic.log_bytes;
-            totals.produced_records_per_second += rate(|it| it.produced_records);
-            totals.produced_bytes_per_second += rate(|it| it.produced_bytes);
-            totals.fetched_bytes_per_second += rate(|it| it.fetched_bytes);
+            totals.produced_records_per_second += rate(|activity| activity.produced_records);
+            totals.produced_bytes_per_second += rate(|activity| activity.produced_bytes);
+            totals.fetched_bytes_per_second += rate(|activity| activity.fetched_bytes);
         }
     }
     let mut topics: Vec<TopicRates> = topics.into_values().collect();
@@ -184,13 +185,13 @@ fn broker_rates(broker: u64, first: &ActivitySample, last: &ActivitySample) -> B
     BrokerRates {
         broker,
         // One CPU millisecond per second is a tenth of a percent.
-        cpu_percent: rate(|it| it.cpu_ms) / 10,
+        cpu_percent: rate(|sample| sample.cpu_ms) / 10,
         memory_bytes: last.memory_bytes,
         disk_free_bytes: last.disk_free_bytes,
         leading: last.leading,
-        produced_records_per_second: rate(|it| it.produced_records),
-        produced_bytes_per_second: rate(|it| it.produced_bytes),
-        fetched_bytes_per_second: rate(|it| it.fetched_bytes),
+        produced_records_per_second: rate(|sample| sample.produced_records),
+        produced_bytes_per_second: rate(|sample| sample.produced_bytes),
+        fetched_bytes_per_second: rate(|sample| sample.fetched_bytes),
     }
 }
 
@@ -206,38 +207,38 @@ fn format_tables(rates: &Rates) -> String {
         "OUT/S",
     ])
     .right_align([1, 2, 3, 4, 5, 6, 7]);
-    for it in &rates.brokers {
+    for broker in &rates.brokers {
         brokers.row([
-            it.broker.to_string(),
-            format!("{}%", it.cpu_percent),
-            Size(it.memory_bytes).to_string(),
-            Size(it.disk_free_bytes).to_string(),
-            it.leading.to_string(),
-            it.produced_records_per_second.to_string(),
-            Size(it.produced_bytes_per_second).to_string(),
-            Size(it.fetched_bytes_per_second).to_string(),
+            broker.broker.to_string(),
+            format!("{}%", broker.cpu_percent),
+            Size(broker.memory_bytes).to_string(),
+            Size(broker.disk_free_bytes).to_string(),
+            broker.leading.to_string(),
+            broker.produced_records_per_second.to_string(),
+            Size(broker.produced_bytes_per_second).to_string(),
+            Size(broker.fetched_bytes_per_second).to_string(),
         ]);
     }
     let mut topics =
         Table::new(["TOPIC", "ON DISK", "RECORDS/S", "IN/S", "OUT/S"]).right_align([1, 2, 3, 4]);
-    for it in &rates.topics {
+    for topic in &rates.topics {
         topics.row([
-            it.topic.clone(),
-            Size(it.log_bytes).to_string(),
-            it.produced_records_per_second.to_string(),
-            Size(it.produced_bytes_per_second).to_string(),
-            Size(it.fetched_bytes_per_second).to_string(),
+            topic.topic.clone(),
+            Size(topic.log_bytes).to_string(),
+            topic.produced_records_per_second.to_string(),
+            Size(topic.produced_bytes_per_second).to_string(),
+            Size(topic.fetched_bytes_per_second).to_string(),
         ]);
     }
     let mut groups =
         Table::new(["GROUP", "TOPIC", "MEMBERS", "LAG", "LAG TIME"]).right_align([2, 3, 4]);
-    for it in &rates.groups {
+    for group in &rates.groups {
         groups.row([
-            it.group.clone(),
-            it.topic.clone(),
-            it.members.to_string(),
-            it.lag_records.to_string(),
-            format!("{} s", it.lag_seconds),
+            group.group.clone(),
+            group.topic.clone(),
+            group.members.to_string(),
+            group.lag_records.to_string(),
+            format!("{} s", group.lag_seconds),
         ]);
     }
     let silent = rates.silent.iter().map(|id| format!("\nbroker {id} does not respond"));

@@ -45,8 +45,10 @@ pub(super) fn subject(scenario: &FailureScenario) -> String {
 }
 
 fn verdict(scenarios: &[FailureScenario]) -> Exit {
-    let is_harmful = |it: &FailureScenario| {
-        it.metadata_stops || it.stopped_count > 0 || it.repair == RepairOutlook::LacksSpace
+    let is_harmful = |scenario: &FailureScenario| {
+        scenario.metadata_stops
+            || scenario.stopped_count > 0
+            || scenario.repair == RepairOutlook::LacksSpace
     };
     if scenarios.iter().any(is_harmful) {
         Exit::Unhealthy

@@ -109,7 +109,8 @@ fn cover(sources: &[Source], offsets: &Range<Offset>) -> (Vec<Source>, Vec<Range
     let (mut pieces, mut gaps) = (Vec::new(), Vec::new());
     let mut next = offsets.start;
     while next < offsets.end {
-        let better = sources.iter().map(|it| &it.offsets).take_while(|it| !it.contains(&next));
+        let better =
+            sources.iter().map(|it| &it.offsets).take_while(|range| !range.contains(&next));
         let later = better.filter(|it| it.start > next && !it.is_empty());
         let mut end = later.map(|it| it.start).fold(offsets.end, Offset::min);
         if let Some(source) = sources.iter().find(|it| it.offsets.contains(&next)) {
@@ -128,9 +129,9 @@ impl Store {
     pub fn salvage(&self, group: GroupId) -> io::Result<Salvage> {
         let row = |table| self.state().get(table, &group_key(group));
         let purged: Option<Marker> =
-            row(Table::Purged)?.map(|it| codec::decode(&it)).transpose()?;
+            row(Table::Purged)?.map(|bytes| codec::decode(&bytes)).transpose()?;
         let committed: Option<Position> =
-            row(Table::Committed)?.map(|it| codec::decode(&it)).transpose()?;
+            row(Table::Committed)?.map(|bytes| codec::decode(&bytes)).transpose()?;
         let first = match self.engine().segments(group)?.first() {
             Some(segment) if !self.has_state() => segment.first,
             Some(_) | None => purged.map_or(Index::ZERO, |purged| purged.first_kept()),
@@ -176,7 +177,8 @@ impl Store {
             }
             (index, offset) = (entries.end, offset.max(offsets.end));
         }
-        salvage.offsets = sources.packed_start(purged).map_or(start, |it| it.min(start))..offset;
+        salvage.offsets =
+            sources.packed_start(purged).map_or(start, |packed| packed.min(start))..offset;
         let (pieces, gaps) = cover(&sources.best_first(), &salvage.offsets);
         let describe = |gap: &Range<Offset>| {
             format!("offsets {} to {} are missing", gap.start, gap.end.get() - 1)

@@ -43,7 +43,9 @@ pub(crate) fn correct_bits(dir: &Path) -> io::Result<Checked> {
         opened => opened?,
     };
     let mut segment = Vec::new();
-    for start in (0..file.metadata()?.len().div_ceil(SEGMENT_BYTES)).map(|it| it * SEGMENT_BYTES) {
+    for start in
+        (0..file.metadata()?.len().div_ceil(SEGMENT_BYTES)).map(|number| number * SEGMENT_BYTES)
+    {
         segment.clear();
         (&file).take(SEGMENT_BYTES).read_to_end(&mut segment)?;
         let (is_corrected, end) = correct_segment(&mut segment);
@@ -121,7 +123,9 @@ impl Message {
     /// Advances `bytes` to the next intact message, of any segment if `number` is unknown.
     fn find(bytes: &mut &[u8], number: Option<u64>) -> Option<Self> {
         loop {
-            if let Some(message) = Self::parse(bytes, number).filter(|it| it.mismatch == 0) {
+            if let Some(message) =
+                Self::parse(bytes, number).filter(|message| message.mismatch == 0)
+            {
                 return Some(message);
             }
             bytes.split_off_first()?;

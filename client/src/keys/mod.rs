@@ -214,8 +214,8 @@ impl Key {
             records: Vec<NewJsonRecord>,
         }
         let own = self.record();
-        let is_own = |it: &NewRecord<'_>| {
-            it.topic == own.topic && it.key == own.key && it.partition == own.partition
+        let is_own = |record: &NewRecord<'_>| {
+            record.topic == own.topic && record.key == own.key && record.partition == own.partition
         };
         if records.is_empty() || !records.iter().all(is_own) {
             let reason = "an append needs one or more records with the topic, key and partition \

@@ -106,7 +106,7 @@ impl<'a> SpecRequest<'a> {
 impl Client {
     /// Lists the queues that the user may describe.
     pub async fn queues(&self) -> Result<Vec<QueueSummary>, Error> {
-        Ok(self.queues_with_timing().await?.into_iter().map(|it| it.queue).collect())
+        Ok(self.queues_with_timing().await?.into_iter().map(|timed| timed.queue).collect())
     }
 
     /// Lists the queues that the user may describe, with the ages of their oldest ready records.

@@ -89,8 +89,9 @@ mod tests {
     #[test]
     fn an_abandoned_search_makes_the_run_inconclusive() {
         let write = |process: u32| Operation::SetConfig(setting(process.into()));
-        let invoked = (0..20).fold(HistoryBuilder::new(), |it, n| it.begin(n, write(n)));
-        let reasons = (0..20).fold(invoked, |it, n| it.end(n, Ok, write(n))).summary().reasons;
+        let invoked = (0..20).fold(HistoryBuilder::new(), |history, n| history.begin(n, write(n)));
+        let reasons =
+            (0..20).fold(invoked, |history, n| history.end(n, Ok, write(n))).summary().reasons;
         assert!(reasons.iter().any(|it| it.contains("too concurrent")), "{reasons:?}");
     }
 

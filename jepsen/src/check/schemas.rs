@@ -65,7 +65,7 @@ pub(super) fn outcomes(index: &Index) -> BTreeMap<&'static str, Outcomes> {
     }
     let all =
         [("register-schema", register), ("delete-schema", delete), ("look-up-schema", look_up)];
-    all.into_iter().filter(|(_, it)| it.ok + it.fail + it.info > 0).collect()
+    all.into_iter().filter(|(_, counts)| counts.ok + counts.fail + counts.info > 0).collect()
 }
 
 /// Returns why a history of this workload proves too little, if it does.
@@ -73,7 +73,10 @@ pub(super) fn inconclusive_reason(index: &Index) -> Option<String> {
     if index.header.workload != Workload::Schemas.to_string() {
         return None;
     }
-    let ids = registrations(index).map(|(_, it)| it.id).collect::<BTreeSet<_>>().len();
+    let ids = registrations(index)
+        .map(|(_, registration)| registration.id)
+        .collect::<BTreeSet<_>>()
+        .len();
     if ids < SCHEMA_IDS_MIN {
         return Some(format!(
             "only {ids} schemas were registered; a verdict needs {SCHEMA_IDS_MIN}"

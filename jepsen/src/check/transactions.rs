@@ -115,20 +115,22 @@ impl Checker<'_> {
     fn check_isolation(&mut self, event: u32, key: Key, page: &Page) {
         for (offset, id) in &page.records {
             let is_sent = self.write_of(*id).is_some_and(|write| write.key == key);
-            let Some(it) = self.transactions.get(&id.0).filter(|_| is_sent) else {
+            let Some(transaction) = self.transactions.get(&id.0).filter(|_| is_sent) else {
                 let what = format!("no transaction wrote offset {offset} of partition {}", key.0);
                 self.report(Name::InventedRecord, &[Some(event)], what);
                 continue;
             };
             let precedes = |step: Option<u32>| step.is_some_and(|step| step < event);
-            let (name, state) = if !precedes(it.committing) && !precedes(it.aborted) {
-                (Name::OpenRead, "was still open")
-            } else if it.aborted.is_some() {
-                (Name::AbortedRead, "was aborted")
-            } else {
-                continue;
-            };
-            let events = [it.began, it.committing, it.aborted, Some(event)];
+            let (name, state) =
+                if !precedes(transaction.committing) && !precedes(transaction.aborted) {
+                    (Name::OpenRead, "was still open")
+                } else if transaction.aborted.is_some() {
+                    (Name::AbortedRead, "was aborted")
+                } else {
+                    continue;
+                };
+            let events =
+                [transaction.began, transaction.committing, transaction.aborted, Some(event)];
             self.report(
                 name,
                 &events,
@@ -148,9 +150,11 @@ impl Checker<'_> {
         }
         for (_, id) in page.records.iter().filter(|record| !expected.contains(record)) {
             // Other checks cover the transactions whose outcome the client knows.
-            let Some(it) = self.transactions.get(&id.0) else { continue };
-            if it.committing.is_some() && it.committed.or(it.aborted).is_none() {
-                let events = [it.began, it.committing, Some(event)];
+            let Some(transaction) = self.transactions.get(&id.0) else { continue };
+            if transaction.committing.is_some()
+                && transaction.committed.or(transaction.aborted).is_none()
+            {
+                let events = [transaction.began, transaction.committing, Some(event)];
                 let what = format!("record {id} was read, but is not committed in the final log");
                 self.report(Name::AbortedRead, &events, what);
             }
@@ -185,19 +189,24 @@ impl Checker<'_> {
     }
 
     fn check_atomicity(&mut self, visible: &BTreeSet<RecordId>) {
-        for (id, it) in &self.transactions {
+        for (id, transaction) in &self.transactions {
             let count = visible.range(RecordId(*id, 0)..=RecordId(*id, usize::MAX)).count();
             let name = match count {
-                _ if count >= it.writes.len() => continue,
-                0 if it.committed.is_none() => continue,
+                _ if count >= transaction.writes.len() => continue,
+                0 if transaction.committed.is_none() => continue,
                 0 => Name::LostOutput,
                 _ => Name::TornTransaction,
             };
-            let events = [it.began, it.committing, it.committed, it.aborted];
+            let events = [
+                transaction.began,
+                transaction.committing,
+                transaction.committed,
+                transaction.aborted,
+            ];
             self.findings.add(self.index, name, None, &Evidence::events(&events), || {
                 format!(
                     "{count} of the {} records of transaction {id} are visible",
-                    it.writes.len()
+                    transaction.writes.len()
                 )
             });
         }

@@ -36,8 +36,9 @@ impl Client {
         let request = self
             .request_to(Method::POST, node, &path)
             .header("idempotency-key", values.start.to_string());
-        let records: Vec<Value> =
-            values.map(|it| json!({"key": (it % 4 != 0).then_some(it), "value": it})).collect();
+        let records: Vec<Value> = values
+            .map(|value| json!({"key": (value % 4 != 0).then_some(value), "value": value}))
+            .collect();
         let response = request.json(&json!({"records": records})).send().await.ok()?;
         let ProduceBody { offsets, outcome } = response.json().await.ok()?;
         offsets.or_else(|| {

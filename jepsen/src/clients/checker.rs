@@ -147,7 +147,8 @@ impl Tally {
         let duplicate = offsets.insert(sequence, offset);
         let follows_previous =
             offsets.range(..sequence).next_back().is_none_or(|(_, it)| *it < offset);
-        let precedes_next = offsets.range(sequence + 1..).next().is_none_or(|(_, it)| *it > offset);
+        let precedes_next =
+            offsets.range(sequence + 1..).next().is_none_or(|(_, next)| *next > offset);
         if let Some(first) = duplicate {
             self.add_violation(format!(
                 "{name}:{sequence} is at offset {first} and again at {position}"

@@ -342,9 +342,13 @@ impl Admin {
     pub(crate) async fn first_difference(&self) -> Result<Option<String>, String> {
         const PATH: &str = "/v1/cluster/comparison";
         let (id, _) = *self.addresses.first().ok_or("there are no nodes")?;
-        let listed =
-            self.request(Method::GET, id, PATH).send().await.map_err(|it| error_chain(&it))?;
-        for log in listed.json::<ComparableLogs>().await.map_err(|it| error_chain(&it))?.logs {
+        let listed = self
+            .request(Method::GET, id, PATH)
+            .send()
+            .await
+            .map_err(|error| error_chain(&error))?;
+        for log in listed.json::<ComparableLogs>().await.map_err(|error| error_chain(&error))?.logs
+        {
             let mut from = None;
             loop {
                 let request =

@@ -55,7 +55,8 @@ impl Bucket {
 
     fn open_s3(environment: &Environment) -> io::Result<Self> {
         let url = env::var(ENDPOINT).unwrap_or_default();
-        let server = url.strip_prefix("http://").and_then(|it| it.parse::<SocketAddr>().ok());
+        let server =
+            url.strip_prefix("http://").and_then(|address| address.parse::<SocketAddr>().ok());
         let has_keys = KEYS.iter().all(|name| env::var(name).is_ok_and(|key| !key.is_empty()));
         let is_ready = has_keys && environment.kind == Kind::Loopback;
         let Some(server) = server.filter(|server| is_ready && server.ip().is_loopback()) else {

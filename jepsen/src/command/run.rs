@@ -113,8 +113,9 @@ pub(crate) fn parse_seconds(text: &str) -> Result<Duration, String> {
 }
 
 pub(super) fn parse_environment(text: &str) -> Result<Ground, String> {
-    let found =
-        [Ground::Namespaces, Ground::Loopback].into_iter().find(|it| it.to_string() == text);
+    let found = [Ground::Namespaces, Ground::Loopback]
+        .into_iter()
+        .find(|ground| ground.to_string() == text);
     found.ok_or_else(|| "expected namespaces or loopback".to_owned())
 }
 

@@ -35,7 +35,7 @@ pub fn find(program: &str) -> Option<PathBuf> {
     std::env::split_paths(&path)
         .chain(sbin_dirs)
         .map(|dir| dir.join(program))
-        .find(|it| it.is_file())
+        .find(|file| file.is_file())
 }
 
 #[cfg(test)]

@@ -42,7 +42,8 @@ fn rates(index: &Index, outcome: Outcome) -> Vec<(f64, f64)> {
 
 /// Draws the operations per second, with one line per outcome.
 pub(super) fn throughput(index: &Index, faults: &[FaultInterval<'_>]) -> Markup {
-    let lines = [Outcome::Fail, Outcome::Info, Outcome::Ok].map(|it| (it, rates(index, it)));
+    let lines =
+        [Outcome::Fail, Outcome::Info, Outcome::Ok].map(|outcome| (outcome, rates(index, outcome)));
     let peak = lines.iter().flat_map(|(_, points)| points).map(|point| point.1).fold(1.0, f64::max);
     svg("operations per second over time", WIDTH, HEIGHT, None, |area| {
         let label = |rate: &f64| format!("{}/s", decimal(*rate));

@@ -95,7 +95,8 @@ impl Plan {
 /// Divides a run's faults among the kinds in proportion to their remaining counts, with at least
 /// one for each.
 fn apportion(progress: &BTreeMap<Kind, Progress>) -> Option<BTreeMap<Kind, u64>> {
-    let missing = || progress.iter().map(|(kind, it)| (*kind, it.missing())).filter(|it| it.1 > 0);
+    let missing =
+        || progress.iter().map(|(kind, it)| (*kind, it.missing())).filter(|(_, count)| *count > 0);
     let total: u64 = missing().map(|(_, count)| count).sum();
     let part =
         |(kind, count): (Kind, u64)| (kind, count.min((count * FAULTS_PER_RUN / total).max(1)));

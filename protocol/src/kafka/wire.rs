@@ -461,7 +461,11 @@ pub struct Nullable<T>(pub Option<T>);
 
 impl<T: Field> Field for Nullable<T> {
     fn read(input: &mut Input) -> Result<Self, Malformed> {
-        if i8::read(input)? < 0 { Ok(Self(None)) } else { T::read(input).map(|it| Self(Some(it))) }
+        if i8::read(input)? < 0 {
+            Ok(Self(None))
+        } else {
+            T::read(input).map(|value| Self(Some(value)))
+        }
     }
 
     fn write(&self, output: &mut Output) {

@@ -145,10 +145,11 @@ impl Differences {
         for difference in found {
             self.add(difference);
         }
-        let is_given_up = |it: &Difference| {
-            it.sides
+        let is_given_up = |difference: &Difference| {
+            difference
+                .sides
                 .iter()
-                .any(|side| it.has_data_on(side) && side.members.is_subset(&self.condemned))
+                .any(|side| difference.has_data_on(side) && side.members.is_subset(&self.condemned))
         };
         if !self.accepts_loss && found.iter().any(is_given_up) {
             self.condemned.clear();
@@ -205,7 +206,7 @@ impl Differences {
 
     /// Returns whether a replica must not serve these offsets.
     pub fn forbids_read(&self, member: Member, offsets: &Range<u64>) -> bool {
-        let overlaps = |it: &Difference| match &it.subject {
+        let overlaps = |difference: &Difference| match &difference.subject {
             Subject::State => true,
             Subject::Records(differing) => {
                 differing.start < offsets.end && offsets.start < differing.end

@@ -28,7 +28,8 @@ impl Refusal {
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Self {
-        let tagged = [Self::DiskFull, Self::DiskLow].into_iter().find(|it| it.encode() == bytes);
+        let tagged =
+            [Self::DiskFull, Self::DiskLow].into_iter().find(|refusal| refusal.encode() == bytes);
         tagged.unwrap_or_else(|| Self::declined(String::from_utf8_lossy(bytes)))
     }
 }

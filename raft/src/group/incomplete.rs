@@ -92,7 +92,7 @@ impl Group {
         if !self.inner.differences().is_distrusted(self.inner.member) {
             return self.missing_records()?.successor;
         }
-        let successor = self.replicas()?.into_iter().find(|it| self.may_succeed(it))?;
+        let successor = self.replicas()?.into_iter().find(|follower| self.may_succeed(follower))?;
         Some(successor.member.node)
     }
 }

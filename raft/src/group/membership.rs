@@ -254,7 +254,9 @@ impl Group {
         let is_repairing = leader_stays && !self.inner.differences().condemned.is_empty();
         let caught_up: Vec<Member> = followers
             .iter()
-            .filter(|it| it.in_sync || (is_repairing && it.voter && self.is_caught_up(it)))
+            .filter(|follower| {
+                follower.in_sync || (is_repairing && follower.voter && self.is_caught_up(follower))
+            })
             .map(|replica| replica.member)
             .collect();
         let mut step = next_step(&current, target, self.inner.member, &caught_up);

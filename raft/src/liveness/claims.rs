@@ -120,7 +120,10 @@ pub(crate) fn handle_claims(
                 && applied.map(|index| Position::new(term, index)) == Some(claim.last)
                 && !group.replica.gap.has_reports()
         };
-        group(claim.group).filter(agrees).inspect(|it| it.heartbeat.confirm(now)).is_some()
+        group(claim.group)
+            .filter(agrees)
+            .inspect(|liveness| liveness.heartbeat.confirm(now))
+            .is_some()
     };
     Ok(codec::encode_reply(Ok(claims.iter().map(confirms).collect::<Vec<bool>>()), None))
 }

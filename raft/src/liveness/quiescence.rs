@@ -94,7 +94,7 @@ impl Quiescence {
             .followers
             .iter()
             .filter(|it| it.confirmed_within(window))
-            .map(|it| it.member)
+            .map(|follower| follower.member)
             .collect()
     }
 

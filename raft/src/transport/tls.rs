@@ -158,7 +158,8 @@ pub(super) fn until_invalid<'a>(
 
 fn certificate_node(tls: &Arc<dyn PeerTls>, stream: &Secured<Socket>) -> io::Result<NodeId> {
     let missing = || io::Error::other("the peer sent no certificate");
-    let node = stream.certificate().ok_or_else(missing).and_then(|it| tls.node_of(it));
+    let node =
+        stream.certificate().ok_or_else(missing).and_then(|certificate| tls.node_of(certificate));
     node.map_err(|error| io::Error::new(io::ErrorKind::PermissionDenied, error))
 }
 

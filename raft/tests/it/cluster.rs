@@ -491,7 +491,8 @@ async fn an_idle_group_stays_in_sync_without_heartbeats_and_a_write_wakes_it() {
         last.take_if(|(before, _)| *before != heartbeats);
         let (_, since) = *last.get_or_insert((heartbeats, Instant::now()));
         let group = cluster.group(leader, 1);
-        let is_healthy = group.has_quorum() && group.replicas()?.iter().all(|it| it.in_sync);
+        let is_healthy =
+            group.has_quorum() && group.replicas()?.iter().all(|follower| follower.in_sync);
         (is_healthy && since.elapsed() > cluster.timing.election_max * 2).then_some(group)
     })
     .await;

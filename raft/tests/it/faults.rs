@@ -166,7 +166,7 @@ async fn overwritten_committed_entries_are_reported_as_permanently_lost() {
     cluster.produce(1, &["later"]).await;
     let group = cluster.group(NodeId(1), 1);
     let message = wait_until("the loss is reported", async || {
-        Some(group.loss()?.to_string()).filter(|it| it.contains("replaced by other entries"))
+        Some(group.loss()?.to_string()).filter(|text| text.contains("replaced by other entries"))
     })
     .await;
     assert!(message.contains("are lost"), "{message}");

@@ -21,7 +21,7 @@ async fn fill(cluster: &mut Cluster, record_bytes: usize) -> Vec<String> {
     cluster.start_all().await;
     cluster.open_with(1, FlushPolicy::Always, &[1, 2, 3]).await;
     let values: Vec<_> =
-        (0..RECORDS).map(|it| format!("{it}{}", " ".repeat(record_bytes))).collect();
+        (0..RECORDS).map(|number| format!("{number}{}", " ".repeat(record_bytes))).collect();
     for value in &values {
         cluster.produce(1, &[value]).await;
     }
@@ -144,7 +144,8 @@ async fn an_incomplete_replica_is_out_of_sync_and_hands_over_when_elected() {
     replica.read(Offset::ZERO, 1).await.unwrap_err();
     wait_until("the replica has every entry, and is out of sync", async || {
         let leader = leader(&cluster).await;
-        let follower = leader.replicas()?.into_iter().find(|it| it.member.node == incomplete)?;
+        let follower =
+            leader.replicas()?.into_iter().find(|replica| replica.member.node == incomplete)?;
         let has_entries = follower.alive && follower.matching == leader.watermark().applied;
         (has_entries && !follower.in_sync).then_some(())
     })

@@ -45,7 +45,7 @@ async fn stored_sizes(merged_bytes_max: usize) -> Vec<usize> {
 /// leader's lease happens to have expired.
 async fn merged_sizes(merged_bytes_max: usize) -> Vec<usize> {
     let check =
-        async || Some(stored_sizes(merged_bytes_max).await).filter(|it| it.len() < PROPOSERS);
+        async || Some(stored_sizes(merged_bytes_max).await).filter(|sizes| sizes.len() < PROPOSERS);
     wait_until("batches share an entry", check).await
 }
 

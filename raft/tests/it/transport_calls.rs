@@ -333,7 +333,8 @@ async fn a_large_node_spreads_its_groups_over_several_data_connections() {
     one.connect_to(&two).await;
     while two.handler.peak_running() < 8 {
         two.handler.close_gate();
-        let calls = futures::future::join_all((0..200).map(|it| call_data(&one, it, "x".into())));
+        let calls =
+            futures::future::join_all((0..200).map(|group| call_data(&one, group, "x".into())));
         let release = async {
             let all = wait_until("every connection has a call", || two.handler.running() == 8);
             // A round may time out, because calls that were queued before their connection was up

@@ -195,24 +195,24 @@ impl BrokerComponents {
             let name = self.router.name_of(group);
             let (ids_bytes, ids_bytes_max) = transactions.with(|it| it.recent_ids_bytes(now_ms));
             uses.push(LimitUse::new(Limit::TransactionalIdBytes, &name, ids_bytes, ids_bytes_max));
-            uses.extend(groups.with_groups(|it| {
+            uses.extend(groups.with_groups(|state| {
                 [
                     LimitUse::new(
                         Limit::Groups,
                         &name,
-                        it.occupied_count(),
+                        state.occupied_count(),
                         Capacity::LARGE.groups,
                     ),
                     LimitUse::new(
                         Limit::Offsets,
                         &name,
-                        it.offset_count(),
+                        state.offset_count(),
                         Capacity::LARGE.offsets,
                     ),
                     LimitUse::new(
                         Limit::GroupBytes,
                         &name,
-                        it.encoded_bytes_max(),
+                        state.encoded_bytes_max(),
                         STATE_BYTES_MAX,
                     ),
                 ]

@@ -40,8 +40,8 @@ impl LostPart {
 
     /// Lets the receiver of `error` skip this part, if both of its ends are known.
     pub fn attach_to(&self, mut error: Error) -> Error {
-        error.details.lost =
-            Some(self.offsets.clone()).filter(|it| !it.is_empty() && it.end < u64::MAX);
+        error.details.lost = Some(self.offsets.clone())
+            .filter(|offsets| !offsets.is_empty() && offsets.end < u64::MAX);
         error
     }
 }

@@ -16,6 +16,6 @@ pub(crate) fn records_within(batch: &RecordBatch, range: &Range<u64>) -> u64 {
         return at_most;
     }
     let Ok(decoded) = decompression::decode(batch) else { return at_most };
-    let offsets = decoded.iter().map_while(Result::ok).map(|it| it.offset.cast_unsigned());
+    let offsets = decoded.iter().map_while(Result::ok).map(|record| record.offset.cast_unsigned());
     offsets.filter(|offset| range.contains(offset)).map(|_| 1).sum()
 }

@@ -5,13 +5,13 @@
 //! |---|---|---|
 //! | not from a browser: none of the three headers | accepted | accepted |
 //! | `Sec-Fetch-Site: same-origin` or `none` | accepted | accepted |
-//! | any other `Sec-Fetch-Site`, or without it a foreign `BaseUrl` | accepted, but unreadable by the page | 403 |
+//! | any other `Sec-Fetch-Site`, or without it a foreign `Origin` | accepted, but unreadable by the page | 403 |
 //! | neither header, and a foreign `Referer` | accepted, but unreadable by the page | 403 |
-//! | an `BaseUrl` listed in `--cors-origin` | accepted | accepted |
+//! | an `Origin` listed in `--cors-origin` | accepted | accepted |
 //!
 //! Every method except GET, HEAD and OPTIONS has side effects, as do the GETs that advance a
 //! consumer. Browsers send `Sec-Fetch-Site` only over HTTPS and to localhost. Elsewhere the check
-//! falls back to `BaseUrl` and `Referer`.
+//! falls back to `Origin` and `Referer`.
 
 use super::host::HostPolicy;
 use super::origin::BaseUrl;

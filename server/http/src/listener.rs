@@ -300,8 +300,9 @@ async fn negotiate_tls(
 /// default context before a subject. This precedes routing, so ACLs see the plain subject.
 fn normalize_path(uri: &mut Uri) {
     let path = uri.path();
-    let is_rest_proxy =
-        ["/topics/", "/consumers/", "/brokers/", "/v3/"].iter().any(|it| path.starts_with(it));
+    let is_rest_proxy = ["/topics/", "/consumers/", "/brokers/", "/v3/"]
+        .iter()
+        .any(|prefix| path.starts_with(prefix));
     let normalized = if is_rest_proxy {
         path.strip_suffix('/').map(str::to_owned)
     } else {

@@ -127,7 +127,8 @@ impl<S: Send + Sync> FromRequestParts<S> for BaseUrl {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Error> {
-        let is_tls = ConnectionInfo::of(&parts.extensions).is_some_and(|it| it.is_tls);
+        let is_tls =
+            ConnectionInfo::of(&parts.extensions).is_some_and(|connection| connection.is_tls);
         Ok(Self::from_headers(&parts.uri, &parts.headers, is_tls))
     }
 }

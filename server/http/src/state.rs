@@ -141,8 +141,8 @@ impl HttpState {
             || request.uri().path().ends_with("/heartbeat")
             || request.uri().path().ends_with("/receive");
         let node_limit = if is_read { &self.read_limit } else { &self.request_limit };
-        let address_limit =
-            ConnectionInfo::of(request.extensions()).map(|it| it.caller.request_limit(is_read));
+        let address_limit = ConnectionInfo::of(request.extensions())
+            .map(|connection| connection.caller.request_limit(is_read));
         ConcurrencyPermit::try_acquire(address_limit.into_iter().chain([node_limit]))
     }
 

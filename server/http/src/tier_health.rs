@@ -32,11 +32,11 @@ pub(crate) fn add_problems(health: &mut HealthReport, nodes: &[TierStatus]) {
             )
         }));
         let with_history = status.partitions.iter().filter(|it| it.abandoned_histories > 0);
-        stranded.extend(with_history.map(|it| {
+        stranded.extend(with_history.map(|partition| {
             format!(
                 "the location keeps records that {}-{} has lost in a recovery or with a snapshot; \
                  `ottla backup list LOCATION` shows them",
-                it.topic, it.partition
+                partition.topic, partition.partition
             )
         }));
         if let Some(error) = &status.error {
@@ -49,10 +49,10 @@ pub(crate) fn add_problems(health: &mut HealthReport, nodes: &[TierStatus]) {
             if let (Some(error), false) = (error, status.is_unusable()) {
                 failing.push(format!("uploads of {topic}-{partition} fail: {error}"));
             }
-            unreadable.extend(ranges.iter().map(|it| {
+            unreadable.extend(ranges.iter().map(|range| {
                 format!(
                     "offsets {} to {} of {topic}-{partition} are unreadable: {}",
-                    it.first_offset, it.last_offset, it.reason
+                    range.first_offset, range.last_offset, range.reason
                 )
             }));
         }

@@ -62,7 +62,9 @@ impl SharedLookups {
 
     fn join(&self, topics: Vec<Arc<Topic>>) -> Arc<Lookup> {
         let next = self.next.lock();
-        next.topics.lock().extend(topics.into_iter().map(|it| ((it.id, it.partition_count()), it)));
+        next.topics
+            .lock()
+            .extend(topics.into_iter().map(|topic| ((topic.id, topic.partition_count()), topic)));
         Arc::clone(&next)
     }
 

@@ -109,8 +109,8 @@ impl Render for LineChart<'_> {
             return html! {};
         }
         let points = || lines.iter().flat_map(|(_, points)| points);
-        let x = extent(points().map(|it| it.0));
-        let y = extent(points().map(|it| it.1));
+        let x = extent(points().map(|point| point.0));
+        let y = extent(points().map(|point| point.1));
         let x = x.start.min(0.0)..x.end.max(RESOLUTION);
         let legend: Vec<_> = lines.iter().map(|(line, _)| (&*line.name, line.colour)).collect();
         figure(self.title, &legend, |area| {
@@ -136,7 +136,8 @@ impl Render for BarChart<'_> {
         let bars = groups().flat_map(|((name, values), colour)| {
             values.iter().map(move |&value| (*name, colour, value))
         });
-        let bars: Vec<_> = (1..).map(to_f64).zip(bars).filter(|it| is_plottable(it.1.2)).collect();
+        let bars: Vec<_> =
+            (1..).map(to_f64).zip(bars).filter(|bar| is_plottable(bar.1.2)).collect();
         let Some((last, _)) = bars.last() else { return html! {} };
         let y = from_zero(extent(bars.iter().map(|(_, (_, _, value))| *value)).end);
         let legend: Vec<_> = groups().map(|((name, _), colour)| (*name, colour)).collect();
@@ -241,7 +242,8 @@ fn from_zero(largest: f64) -> Range<f64> {
 fn decades(values: Range<f64>) -> (Range<f64>, Vec<f64>) {
     let low = values.start.max(RESOLUTION).log10().floor();
     let high = values.end.max(RESOLUTION).log10().ceil().max(low + 1.0);
-    let exponents = (0..).map(|step| low + f64::from(step)).take_while(|it| *it <= high);
+    let exponents =
+        (0..).map(|step| low + f64::from(step)).take_while(|exponent| *exponent <= high);
     let power = |exponent| 10_f64.powf(exponent);
     (power(low)..power(high), exponents.map(power).collect())
 }

@@ -74,7 +74,7 @@ pub(in crate::bench) async fn consume(
     while written.get() != Some(&received) {
         let records = consumer.poll(POLL_TIMEOUT).await?;
         let values = records.iter().filter_map(|record| record.value.as_deref());
-        let tally = values.clone().map(Tally::of).fold(Tally::default(), |sum, it| sum + it);
+        let tally = values.clone().map(Tally::of).fold(Tally::default(), |sum, tally| sum + tally);
         received += tally;
         let elapsed = schedule.start.elapsed();
         let latency = |due_us| elapsed.saturating_sub(Duration::from_micros(due_us));

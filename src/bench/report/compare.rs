@@ -213,7 +213,7 @@ fn select(value: &Value, path: &str) -> Vec<(String, Value)> {
                 Some(name) => name.to_string(),
                 None => position.to_string(),
             };
-            list.map(|it| (format!("{member}[{}]", name(it)), it.1)).collect()
+            list.map(|entry| (format!("{member}[{}]", name(entry)), entry.1)).collect()
         }
     };
     let Some(rest) = rest else {

@@ -174,7 +174,8 @@ async fn connect_loop(
     let broker = target.http.broker(number);
     let hello = target.login.client_hello().filter(|_| handshakes == Handshakes::Begun);
     // Stagger the tasks, so that they do not all connect at the same moment.
-    let [index, tasks] = [number, CONNECT_CONCURRENCY].map(|it| u32::try_from(it).unwrap_or(1));
+    let [index, tasks] =
+        [number, CONNECT_CONCURRENCY].map(|count| u32::try_from(count).unwrap_or(1));
     let mut interval = interval_at(Instant::now() + interval * index / tasks, interval);
     interval.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {

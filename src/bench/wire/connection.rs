@@ -212,7 +212,8 @@ impl ResponseHeader {
             let header = response.headers.iter().rfind(|it| it.name.eq_ignore_ascii_case(name))?;
             str::from_utf8(header.value).ok()
         };
-        let has = |name, value| header(name).is_some_and(|it| it.eq_ignore_ascii_case(value));
+        let has =
+            |name, value| header(name).is_some_and(|actual| actual.eq_ignore_ascii_case(value));
         let status =
             response.code.ok_or_else(|| invalid_data("the response has no status code"))?;
         // RFC 9112, section 6.3, gives the order of precedence.

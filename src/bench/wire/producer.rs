@@ -119,7 +119,8 @@ impl KafkaProducer {
         };
         let kind = Coordinator::Transaction;
         let version = INIT_PRODUCER_ID_VERSION;
-        let response = self.call_coordinator(kind, version, &request, |it| it.error_code).await?;
+        let response =
+            self.call_coordinator(kind, version, &request, |response| response.error_code).await?;
         self.set_epoch(response.producer_id, response.producer_epoch);
         Ok(())
     }
@@ -194,7 +195,8 @@ impl KafkaProducer {
         };
         let kind = Coordinator::Transaction;
         let version = END_TXN_VERSION;
-        let response = self.call_coordinator(kind, version, &request, |it| it.error_code).await?;
+        let response =
+            self.call_coordinator(kind, version, &request, |response| response.error_code).await?;
         self.set_epoch(response.producer_id, response.producer_epoch);
         Ok(())
     }

@@ -189,7 +189,7 @@ impl Route {
     /// Returns whether the body of an error lists the appended records.
     fn has_record_results(&self, body: &[u8]) -> bool {
         matches!(self, Self::Produce(_) | Self::ProduceV2(_))
-            && serde_json::from_slice(body).is_ok_and(|it: Offsets| !it.offsets.is_empty())
+            && serde_json::from_slice(body).is_ok_and(|parsed: Offsets| !parsed.offsets.is_empty())
     }
 
     /// Adds the records among whole lines of NDJSON or of server-sent events to `read`.

@@ -87,9 +87,9 @@ impl Decoder {
             offset_commit::Request::KEY => {
                 let request = offset_commit::Request::decode(body, version).ok()?;
                 for topic in request.topics {
-                    for it in topic.partitions {
-                        let partition = (topic.name.clone(), it.partition_index);
-                        expected.offsets.insert(partition, it.committed_offset);
+                    for commit in topic.partitions {
+                        let partition = (topic.name.clone(), commit.partition_index);
+                        expected.offsets.insert(partition, commit.committed_offset);
                     }
                 }
                 Operation::new(OperationKind::Commit, Reader::Group(request.group_id.into()))
@@ -97,9 +97,9 @@ impl Decoder {
             txn_offset_commit::Request::KEY => {
                 let request = txn_offset_commit::Request::decode(body, version).ok()?;
                 for topic in request.topics {
-                    for it in topic.partitions {
-                        let partition = (topic.name.clone(), it.partition_index);
-                        expected.offsets.insert(partition, it.committed_offset);
+                    for commit in topic.partitions {
+                        let partition = (topic.name.clone(), commit.partition_index);
+                        expected.offsets.insert(partition, commit.committed_offset);
                     }
                 }
                 Operation::new(OperationKind::Commit, Reader::Group(request.group_id.into()))
@@ -201,24 +201,24 @@ impl Decoder {
             }
             offset_commit::Request::KEY => {
                 for topic in expected.decode::<offset_commit::Request>(frame)?.topics {
-                    for it in topic.partitions {
+                    for commit in topic.partitions {
                         expected.add_commit(
                             operation,
                             &topic.name,
-                            it.partition_index,
-                            it.error_code,
+                            commit.partition_index,
+                            commit.error_code,
                         );
                     }
                 }
             }
             txn_offset_commit::Request::KEY => {
                 for topic in expected.decode::<txn_offset_commit::Request>(frame)?.topics {
-                    for it in topic.partitions {
+                    for commit in topic.partitions {
                         expected.add_commit(
                             operation,
                             &topic.name,
-                            it.partition_index,
-                            it.error_code,
+                            commit.partition_index,
+                            commit.error_code,
                         );
                     }
                 }
@@ -274,9 +274,9 @@ impl Decoder {
             let topic = self.topic("", fetched.topic_id)?;
             for data in fetched.partitions {
                 add_error(read, data.error_code);
-                for it in data.acquired_records {
-                    let offsets =
-                        it.first_offset.cast_unsigned()..it.last_offset.cast_unsigned() + 1;
+                for acquired in data.acquired_records {
+                    let offsets = acquired.first_offset.cast_unsigned()
+                        ..acquired.last_offset.cast_unsigned() + 1;
                     read.deliver(&topic, data.partition_index.cast_unsigned(), offsets);
                 }
             }

@@ -39,13 +39,13 @@ pub(super) fn render(report: &Report, history: &History) -> String {
                 }
                 h2 { "Timeline" }
                 (timeline::render(history, verdict))
-                @for it in verdict.violations.iter().chain(&verdict.findings) {
-                    h2.bad { (it.summary) }
-                    (finding(report, it))
+                @for found in verdict.violations.iter().chain(&verdict.findings) {
+                    h2.bad { (found.summary) }
+                    (finding(report, found))
                 }
-                @for it in &verdict.allowed {
-                    h2 { "Allowed: " (it.summary) }
-                    (finding(report, it))
+                @for found in &verdict.allowed {
+                    h2 { "Allowed: " (found.summary) }
+                    (finding(report, found))
                 }
                 h2 { "Faults" }
                 (faults(report))

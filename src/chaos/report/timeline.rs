@@ -35,7 +35,8 @@ impl Axis {
 
     fn ticks(self) -> impl Iterator<Item = Duration> {
         let total = self.end.as_secs();
-        let step = [1, 2, 5, 10, 30, 60, 300, 1800].into_iter().find(|it| total / it <= TICKS_MAX);
+        let step =
+            [1, 2, 5, 10, 30, 60, 300, 1800].into_iter().find(|step| total / step <= TICKS_MAX);
         let step = step.unwrap_or(7200);
         (0..=total / step).map(move |tick| Duration::from_secs(tick * step))
     }
@@ -47,7 +48,7 @@ pub(super) fn render(history: &History, verdict: &Verdict) -> Markup {
     let axis = Axis { end: last.unwrap_or_default() + Duration::from_secs(1) };
     let findings = verdict.violations.iter().chain(&verdict.findings);
     let causes: BTreeSet<usize> =
-        findings.flat_map(|it| &it.examples).filter_map(|it| it.fault).collect();
+        findings.flat_map(|it| &it.examples).filter_map(|example| example.fault).collect();
     let lanes = ["Program".to_owned()]
         .into_iter()
         .chain(NODES.map(|id| format!("Node {id}")))

@@ -56,10 +56,10 @@ pub(super) fn judge(attempts: &[Attempt], copies: usize) -> Fate {
     // A conflict also settles the earlier attempts that had the same idempotency key.
     let conflicts = attempts.iter().filter(|it| it.status == Status::Conflict);
     let conflicts: HashSet<u64> = conflicts.map(|it| it.write).collect();
-    let is_open = |it: &Attempt| {
-        matches!(it.status, Status::Uncertain | Status::NotSent)
-            && !acknowledged.contains(&it.write)
-            && !conflicts.contains(&it.write)
+    let is_open = |attempt: &Attempt| {
+        matches!(attempt.status, Status::Uncertain | Status::NotSent)
+            && !acknowledged.contains(&attempt.write)
+            && !conflicts.contains(&attempt.write)
     };
     let last_failure = attempts.iter().rposition(|it| is_open(it) && it.met_fault);
     if acknowledged.len() > 1 {
@@ -69,8 +69,10 @@ pub(super) fn judge(attempts: &[Attempt], copies: usize) -> Fate {
         if attempts.len() > 1 && attempts.iter().all(|it| it.write == last.write) {
             return Fate::NotDeduplicated;
         }
-        let resent = attempts.iter().position(|it| {
-            it.status == Status::Uncertain && is_open(it) && it.request != last.request
+        let resent = attempts.iter().position(|attempt| {
+            attempt.status == Status::Uncertain
+                && is_open(attempt)
+                && attempt.request != last.request
         });
         return match (resent, last_failure) {
             (Some(index), _) => Fate::Duplicated(index),

@@ -22,8 +22,11 @@ pub(super) struct Producer {
 
 impl Producer {
     pub(super) fn new(history: &History, sent: &[Sent<'_>], is_consumer: bool) -> Self {
-        let kills =
-            history.faults.iter().enumerate().filter(|(_, it)| it.kind == FaultKind::KillProgram);
+        let kills = history
+            .faults
+            .iter()
+            .enumerate()
+            .filter(|(_, fault)| fault.kind == FaultKind::KillProgram);
         let mut failures: Vec<_> =
             sent.iter().filter_map(|it| Some((it.exchange.ended, it.exchange.cause?))).collect();
         failures.sort_unstable();
@@ -50,7 +53,7 @@ impl Producer {
     pub(super) fn replay(&self, attempts: &[Sent<'_>]) -> Option<FaultId> {
         let acknowledged = attempts.iter().filter(|it| it.attempt.status == Status::Acknowledged);
         let kills_before =
-            |sent: &Sent<'_>| self.kills.partition_point(|it| it.1 < sent.exchange.sent);
+            |sent: &Sent<'_>| self.kills.partition_point(|kill| kill.1 < sent.exchange.sent);
         let starts: Vec<usize> = acknowledged.map(kills_before).collect();
         if self.is_consumer || !starts.is_sorted_by(|a, b| a < b) {
             return None;

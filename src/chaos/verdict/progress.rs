@@ -122,7 +122,9 @@ fn check_addresses(history: &History, verdict: &mut Verdict) {
             continue;
         }
         let failed = http()
-            .filter(|it| is_traffic(it) && (it.end, it.cause) == (End::Cut, Some(id)))
+            .filter(|exchange| {
+                is_traffic(exchange) && (exchange.end, exchange.cause) == (End::Cut, Some(id))
+            })
             .count();
         if failed > 0 {
             let failed = pluralize(failed, "request");
@@ -148,7 +150,7 @@ fn check_exit(history: &History, ending: Ending, verdict: &mut Verdict) {
     };
     let recent = history.exchanges.iter().filter(|it| it.ended + EXIT_DELAY_MAX >= ending.at);
     let mut recent = recent.filter(|it| it.ended <= ending.at && !ending.was_stopped);
-    let cause = recent.rfind(|it| it.cause.is_some()).and_then(|it| it.cause);
+    let cause = recent.rfind(|it| it.cause.is_some()).and_then(|exchange| exchange.cause);
     let mistake = if cause.is_some() { mistakes::EXITED } else { mistakes::EXITED_WITHOUT_FAULT };
     verdict.report(mistake, 1, format!("exit code {code} {when}"), cause);
 }

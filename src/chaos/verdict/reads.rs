@@ -47,7 +47,7 @@ pub(super) fn check(history: &History, state: &FinalState, verdict: &mut Verdict
         let unnamed = (Reader::Unnamed, Arc::clone(topic), *partition);
         let polled = deliveries.get(key);
         let read = polled.or(deliveries.get(&unnamed)).unwrap_or(&none);
-        let groups = all_commits.keys().filter(|it| (&it.1, &it.2) == (topic, partition));
+        let groups = all_commits.keys().filter(|key| (&key.1, &key.2) == (topic, partition));
         let start = match (polled, commits.first()) {
             (Some(polled), _) => polled.start,
             // If only one group commits here, the unnamed fetches show its position before its
@@ -79,13 +79,13 @@ pub(super) fn check(history: &History, state: &FinalState, verdict: &mut Verdict
 /// checks see only the records of the final log, so they cannot tell whether those were skipped.
 fn check_trimmed_losses(history: &History, state: &FinalState, verdict: &mut Verdict) {
     let spans = |is_dropped: bool| {
-        let reads = history.exchanges.iter().filter(move |it| {
-            matches!(it.end, End::Dropped(_)) == is_dropped
-                && matches!(it.operation.reader, Reader::Unnamed | Reader::Group(_))
+        let reads = history.exchanges.iter().filter(move |exchange| {
+            matches!(exchange.end, End::Dropped(_)) == is_dropped
+                && matches!(exchange.operation.reader, Reader::Unnamed | Reader::Group(_))
         });
         reads
             .map(|it| &it.operation)
-            .flat_map(|it| it.deliveries.iter().map(|span| (&it.reader, span)))
+            .flat_map(|operation| operation.deliveries.iter().map(|span| (&operation.reader, span)))
     };
     let mut topics = BTreeSet::new();
     for (reader, Span { topic, partition, offsets }) in spans(true) {

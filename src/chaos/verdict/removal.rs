@@ -75,7 +75,9 @@ impl<'a> Removals<'a> {
         let newest = self.log.newest.get(&key).into_iter().flatten();
         let newest: Vec<Position> = newest
             .map(|(&partition, &offset)| Position { partition, offset })
-            .filter(|it| sent.position().is_none_or(|own| own.partition == it.partition))
+            .filter(|position| {
+                sent.position().is_none_or(|own| own.partition == position.partition)
+            })
             .collect();
         if newest.is_empty() {
             let is_deleted = self.tombstones.get(&key).is_some_and(may_follow);

@@ -126,18 +126,22 @@ fn a_missing_record_is_blamed_on_ottla_only_if_ottla_promised_to_keep_it() {
     expect([write(b'a', 0)], "", &[(Lost, 1)]);
     expect([write(b'a', 0)], "ba", &[(Lost, 1)]);
     expect([write(b'a', 0), write(b'b', 1)], "~", &[(Lost, 1)]);
-    expect([write(b'a', 0).with(|it| it.outcome = Outcome::Appended(None))], "b", &[(Lost, 1)]);
+    expect(
+        [write(b'a', 0).with(|record| record.outcome = Outcome::Appended(None))],
+        "b",
+        &[(Lost, 1)],
+    );
     for (endpoint, acks, finding) in [
         (Endpoint::Http(1), Acks::Leader, GaveUp),
         (Endpoint::Http(1), Acks::None, GaveUp),
         (Endpoint::Kafka(1), Acks::Leader, Lost),
         (Endpoint::Kafka(1), Acks::None, GaveUp),
     ] {
-        let write = Exchange { endpoint, ..write(b'a', 0).with(|it| it.acks = acks) };
+        let write = Exchange { endpoint, ..write(b'a', 0).with(|record| record.acks = acks) };
         expect([write], "", &[(finding, 1)]);
     }
     expect([write(b'a', 0).keyed().dropped(), write(b'b', 0).keyed()], "a", &[(GaveUp, 1)]);
-    let rejected = || write(b'b', 0).with(|it| it.outcome = Outcome::Rejected);
+    let rejected = || write(b'b', 0).with(|record| record.outcome = Outcome::Rejected);
     expect([write(b'a', 0).keyed(), rejected()], "a", &[]);
     expect([write(b'a', 0).keyed(), rejected().keyed()], "a", &[(GaveUp, 1)]);
     assert_eq!(verdict(vec![write(b'a', 0)], "").conclusion(), Conclusion::OttlaFailed);
@@ -154,10 +158,11 @@ fn a_duplicate_is_blamed_on_ottla_only_if_the_retry_was_idempotent() {
     expect([write(b'a', 0).dropped(), write(b'a', 1)], "aa", &[(Duplicates, 1)]);
     expect([write(b'a', 0).dropped(), write(b'a', 1)], "~a", &[(Duplicates, 1)]);
 
-    let encoded = |offset| write(b'a', offset).with(|it| it.content = Content::Unencoded(1));
+    let encoded =
+        |offset| write(b'a', offset).with(|record| record.content = Content::Unencoded(1));
     expect([encoded(0).dropped(), encoded(1)], "xx", &[(Duplicates, 1)]);
 
-    let unsent = write(b'b', 0).with(|it| it.outcome = Outcome::NotSent).dropped();
+    let unsent = write(b'b', 0).with(|record| record.outcome = Outcome::NotSent).dropped();
     expect([write(b'a', 0), unsent, write(b'a', 1), write(b'b', 2)], "aab", &[(Duplicates, 1)]);
 
     let mut partial = write(b'a', 0);
@@ -171,7 +176,7 @@ fn a_duplicate_is_blamed_on_ottla_only_if_the_retry_was_idempotent() {
 #[test]
 fn a_conflict_with_the_programs_own_write_is_a_finding() {
     let stored = || write(b'a', 0).dropped();
-    let conflict = || write(b'a', 0).with(|it| it.outcome = Outcome::Conflict);
+    let conflict = || write(b'a', 0).with(|record| record.outcome = Outcome::Conflict);
     let unknown = || stored().with(|it| it.outcome = Outcome::Unknown);
     let in_transaction = stored().with(|it| it.outcome = Outcome::Appended(None));
     expect([stored(), conflict()], "a", &[(FalseConflict, 1)]);
@@ -189,7 +194,7 @@ fn a_conflict_with_the_programs_own_write_is_a_finding() {
 
 #[test]
 fn an_ordinary_conflict_is_not_reported() {
-    let conflict = write(b'a', 0).with(|it| it.outcome = Outcome::Conflict);
+    let conflict = write(b'a', 0).with(|record| record.outcome = Outcome::Conflict);
     let verdict = verdict(vec![conflict.keyed(), write(b'b', 0).keyed()], "b");
     assert_eq!(verdict.conclusion(), Conclusion::Passed);
     assert!(verdict.notes.is_empty(), "{:?}", verdict.notes);
@@ -291,7 +296,7 @@ fn a_killed_program_need_not_retry_but_must_not_start_over() {
     let kill = |history: &mut History| history.faults[0].kind = FaultKind::KillProgram;
     let mut input = fetch(0..1);
     input.operation.deliveries[0].topic = "input".into();
-    let unsent = write(b'a', 0).with(|it| it.outcome = Outcome::NotSent).dropped();
+    let unsent = write(b'a', 0).with(|record| record.outcome = Outcome::NotSent).dropped();
     for (exchanges, log, findings) in [
         (vec![unsent], "", 0),
         (vec![write(b'a', 0), write(b'a', 1)], "aa", 1),
@@ -319,7 +324,7 @@ fn giving_up_during_an_unplanned_long_outage_is_inconclusive() {
 
 /// Returns the key and the value of `k=v`, or of the tombstone `k`.
 fn key_and_value(text: &str) -> (Option<&[u8]>, Option<&[u8]>) {
-    let (key, value) = text.split_once('=').map_or((text, None), |(key, it)| (key, Some(it)));
+    let (key, value) = text.split_once('=').map_or((text, None), |(key, value)| (key, Some(value)));
     (Some(key.as_bytes()), value.map(str::as_bytes))
 }
 
@@ -330,7 +335,7 @@ fn judge_compacted(written: &str, stored: &str, change: fn(&mut SentRecord)) -> 
         let outcome = Outcome::Appended(Some(at(offset)));
         let record = SentRecord { outcome, ..SentRecord::new(&"t".into(), key, value) };
         let time = Duration::from_secs(offset);
-        let write = write(0, offset).with(|it| *it = record).with(change);
+        let write = write(0, offset).with(|sent| *sent = record).with(change);
         Exchange { sent: time, ended: time, ..write }
     });
     let mut log = TopicLog { is_compacted: true, ..TopicLog::default() };
@@ -347,8 +352,8 @@ fn judge_compacted(written: &str, stored: &str, change: fn(&mut SentRecord)) -> 
 
 #[test]
 fn a_missing_record_of_a_compacted_topic_needs_a_later_one_with_its_key() {
-    let without_acks = |it: &mut SentRecord| {
-        (it.acks, it.outcome) = (Acks::None, Outcome::Appended(None));
+    let without_acks = |record: &mut SentRecord| {
+        (record.acks, record.outcome) = (Acks::None, Outcome::Appended(None));
     };
     for (written, stored, passes) in [
         ("a=1 a=2", "- a=2", true),
@@ -377,7 +382,7 @@ fn a_record_whose_fate_the_log_cannot_show_prevents_a_pass() {
     assert_eq!(judge_compacted("a=1 b=1", "- x=y", encode), Conclusion::Inconclusive);
     expect([write(b'a', 0).with(encode), write(b'b', 0).with(encode)], "x", &[(Lost, 1)]);
 
-    let unplaced = write(b'a', 0).with(|it| it.outcome = Outcome::Appended(None));
+    let unplaced = write(b'a', 0).with(|record| record.outcome = Outcome::Appended(None));
     for (exchanges, conclusion) in [
         (vec![write(b'a', 0)], Conclusion::Passed),
         (vec![unplaced], Conclusion::Inconclusive),
@@ -410,7 +415,10 @@ fn only_a_request_after_a_failure_resumes_the_program() {
     let resumed = |later: Vec<Exchange>| -> Vec<_> {
         let exchanges = [vec![during(1, 2, fetch(0..1).dropped())], later].concat();
         let history = History { exchanges, ..History::default() };
-        interruptions(&history).iter().map(|it| it.resumed.map(|at| at.as_secs())).collect()
+        interruptions(&history)
+            .iter()
+            .map(|interruption| interruption.resumed.map(|at| at.as_secs()))
+            .collect()
     };
     let concurrent = || during(1, 2, fetch(0..0));
     assert_eq!(resumed(vec![concurrent(), during(4, 5, fetch(0..1))]), [Some(5)]);

@@ -87,9 +87,9 @@ impl<'a> TopicCheck<'a> {
             }
         }
         let mut encoded = HashMap::new();
-        for it in sent.iter().filter(|it| matches!(it.record.content, Content::Unencoded(_))) {
-            if let Some(position) = it.position() {
-                let claim = (it.attempt.request, it.record.content);
+        for write in sent.iter().filter(|it| matches!(it.record.content, Content::Unencoded(_))) {
+            if let Some(position) = write.position() {
+                let claim = (write.attempt.request, write.record.content);
                 let last = encoded.entry(position).or_insert(claim);
                 *last = claim.max(*last);
             }
@@ -123,7 +123,8 @@ impl<'a> TopicCheck<'a> {
                 // Check which write was acknowledged last at this position, because a later record
                 // can take the position of a lost one.
                 (Some(position), Content::Unencoded(_)) => {
-                    found.is_some() && self.encoded.get(&position).is_some_and(|it| it.1 == content)
+                    found.is_some()
+                        && self.encoded.get(&position).is_some_and(|claim| claim.1 == content)
                 }
                 (None, Content::Stored(_)) => {
                     self.places.get(&content).map_or(0, Vec::len) >= seen.len()
@@ -248,7 +249,8 @@ impl<'a> TopicCheck<'a> {
         if self.repeats_on_purpose {
             return None;
         }
-        let replay = self.producer.replay(attempts).map(|it| (mistakes::REPLAY_AFTER_RESTART, it));
+        let replay =
+            self.producer.replay(attempts).map(|kill| (mistakes::REPLAY_AFTER_RESTART, kill));
         replay.or_else(|| Some((mistakes::BATCH_RETRY, self.producer.batch_retry(attempts)?)))
     }
 
@@ -278,7 +280,7 @@ impl<'a> TopicCheck<'a> {
             .filter(|sent| sent.record.transaction.is_none())
             .filter(|sent| self.removals.judge(sent) != Removal::Impossible)
             .filter_map(Sent::position)
-            .filter(|it| !self.log.records.contains_key(it));
+            .filter(|position| !self.log.records.contains_key(position));
         present.copied().chain(removed).collect()
     }
 

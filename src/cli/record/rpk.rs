@@ -44,9 +44,12 @@ impl Envelope {
 
 /// Returns whether a record is in rpk's format, and is not one that Ottla prints too.
 pub(super) fn is_envelope(json: &[u8]) -> bool {
-    objects::from_slice(json).is_ok_and(|it: Envelope| match it.headers {
+    objects::from_slice(json).is_ok_and(|envelope: Envelope| match envelope.headers {
         Some(headers) => !headers.is_empty(),
-        None => json.starts_with(br#"{"topic":"#) && it.partition.and(it.timestamp).is_some(),
+        None => {
+            json.starts_with(br#"{"topic":"#)
+                && envelope.partition.and(envelope.timestamp).is_some()
+        }
     })
 }
 

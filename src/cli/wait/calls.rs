@@ -105,7 +105,8 @@ impl Watcher {
             self.query(broker, "/v1/cluster", LONG_POLL_QUERY_TIMEOUT).await;
         // Describing a topic involves every broker, which is too costly for an idle consumer of a
         // healthy cluster.
-        let is_degraded = cluster.as_ref().is_ok_and(|it| it.brokers.iter().any(|it| !it.alive));
+        let is_degraded =
+            cluster.as_ref().is_ok_and(|view| view.brokers.iter().any(|it| !it.alive));
         let suspects = if is_degraded { calls } else { &[] };
         let topics = self.describe_topics(broker, suspects, LONG_POLL_QUERY_TIMEOUT).await;
         diagnosis::of_long_polls(calls, &Evidence { cluster, topics })

@@ -68,11 +68,11 @@ pub(super) async fn run(
             Err(error) => output.warn(format!("cannot check who can read {backups}: {error}")),
         }
     }
-    output.done(&summary, |it| {
-        let name = &it.snapshot;
-        let topics = pluralize(it.topics, "topic");
-        let total = Size(it.bytes);
-        let written = Size(it.bytes_written);
+    output.done(&summary, |summary| {
+        let name = &summary.snapshot;
+        let topics = pluralize(summary.topics, "topic");
+        let total = Size(summary.bytes);
+        let written = Size(summary.bytes_written);
         format!("backup {name}: {topics}, {total} in total, {written} written")
     })?;
     Ok(Exit::Done)

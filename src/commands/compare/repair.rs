@@ -56,7 +56,12 @@ async fn begin(
     if let Some(unchecked) = result.unchecked.iter().find(|it| it.broker == source) {
         return Err(refuse(&unchecked.reason));
     }
-    if !result.differences.iter().flat_map(|it| &it.sides).any(|it| it.brokers.contains(&source)) {
+    if !result
+        .differences
+        .iter()
+        .flat_map(|it| &it.sides)
+        .any(|side| side.brokers.contains(&source))
+    {
         return Err(refuse("it has no replica"));
     }
     let lossy = result.differences.iter().find(|it| may_lose_data(it, source, &result.unchecked));
@@ -108,7 +113,7 @@ async fn await_repair(log: &str, client: &Client, output: &Output) -> Result<(),
 }
 
 async fn remaining_work(log: &str, client: &Client) -> Result<Option<String>, Failure> {
-    if let Some(moving) = client.moves().await?.into_iter().find(|it| it.name == log) {
+    if let Some(moving) = client.moves().await?.into_iter().find(|moving| moving.name == log) {
         let blocker = moving.waits_for.into_iter().next();
         return Ok(Some(blocker.unwrap_or_else(|| "a replica is being copied".to_owned())));
     }

@@ -88,7 +88,9 @@ impl Selection {
         for name in names {
             let topic = topic::describe_existing(client, name).await?;
             let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
-            if let Some(partition) = self.partitions.iter().flatten().find(|it| **it >= count) {
+            if let Some(partition) =
+                self.partitions.iter().flatten().find(|number| **number >= count)
+            {
                 let message = format!("topic {name} has no partition {partition}: it has {count}");
                 return Err(Failure::new(Exit::NotFound, message));
             }
@@ -100,7 +102,8 @@ impl Selection {
     /// Returns the selected topics of a listing.
     pub(super) fn filter(&self, listing: &[TopicSummary]) -> Vec<SelectedTopic> {
         let select = |topic: &TopicSummary| {
-            let name = TopicName::new(&topic.name).ok().filter(|it| self.topics.contains(it))?;
+            let name =
+                TopicName::new(&topic.name).ok().filter(|name| self.topics.contains(name))?;
             Some(self.select_partitions(name, topic.id, topic.partitions))
         };
         listing.iter().filter_map(select).collect()

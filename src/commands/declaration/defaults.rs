@@ -48,7 +48,8 @@ impl TopicDefaults {
     /// Returns the built-in values that a topic has in place of these defaults, as it does if it is
     /// older than they are.
     pub(super) fn exceptions(&self, config: &Values) -> Values {
-        let unset = self.of_topic(config).into_iter().filter(|it| !config.contains_key(&it.0));
+        let unset =
+            self.of_topic(config).into_iter().filter(|setting| !config.contains_key(&setting.0));
         let exception = |(name, default): (String, String)| {
             let value = built_in(&name).filter(|value| *value != default)?;
             Some((name, value.to_owned()))
@@ -82,7 +83,9 @@ impl TopicDefaults {
         for (name, topic) in &mut current.topics {
             let Some(declared) = desired.topics.get(name) else { continue };
             let exceptions = self.exceptions(&topic.config).into_iter();
-            topic.config.extend(exceptions.filter(|it| declared.config.contains_key(&it.0)));
+            topic
+                .config
+                .extend(exceptions.filter(|setting| declared.config.contains_key(&setting.0)));
         }
     }
 }
@@ -119,7 +122,7 @@ mod tests {
             prune,
         );
         TopicDefaults::current(&cluster).reveal(&mut current, &desired);
-        let lines = diff(&current, &desired, prune).unwrap().into_iter().map(|it| it.change);
+        let lines = diff(&current, &desired, prune).unwrap().into_iter().map(|step| step.change);
         lines.filter_map(|line| Some(line.strip_prefix("~ topic t: ")?.to_owned())).collect()
     }
 

@@ -121,7 +121,8 @@ impl Plan<'_> {
                 (format!("user {name}: "), user.roles.iter().map(|it| check_role(it)).collect())
             }
             ApplyStep::Acls { add, .. } => {
-                let results = add.iter().map(|acl| validate_acl(acl).map_err(|it| it.message));
+                let results =
+                    add.iter().map(|acl| validate_acl(acl).map_err(|error| error.message));
                 (String::new(), results.collect())
             }
             ApplyStep::Quota(quota) => {
@@ -137,7 +138,11 @@ impl Plan<'_> {
             ),
             ApplyStep::Manual => return Vec::new(),
         };
-        results.into_iter().filter_map(Result::err).map(|it| format!("{subject}{it}")).collect()
+        results
+            .into_iter()
+            .filter_map(Result::err)
+            .map(|problem| format!("{subject}{problem}"))
+            .collect()
     }
 
     /// Checks that the partition of a commit exists, or will once the topics have been applied.

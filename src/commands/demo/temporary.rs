@@ -151,7 +151,9 @@ impl TemporaryCluster {
     /// Returns the node id, HTTP address and process id of each running node.
     pub(crate) fn running(&self) -> impl Iterator<Item = (u64, &str, u32)> {
         let nodes = self.supervisor.plan().nodes.iter();
-        nodes.filter_map(|it| Some((it.id, it.http.as_str(), self.supervisor.child(it.id)?.id())))
+        nodes.filter_map(|node| {
+            Some((node.id, node.http.as_str(), self.supervisor.child(node.id)?.id()))
+        })
     }
 
     /// Returns the process ids of the running nodes.

@@ -37,9 +37,9 @@ async fn find_uncovered(client: &Client) -> Result<Vec<Finding>, client::Error> 
         return Ok(Vec::new());
     }
     let rules = client.access_rules().await?;
-    let topics = client.topics().await?.into_iter().map(|it| it.name).collect();
-    let groups = client.groups().await?.into_iter().map(|it| it.group).collect();
-    let queues = client.queues().await?.into_iter().map(|it| it.name).collect();
+    let topics = client.topics().await?.into_iter().map(|topic| topic.name).collect();
+    let groups = client.groups().await?.into_iter().map(|group| group.group).collect();
+    let queues = client.queues().await?.into_iter().map(|queue| queue.name).collect();
     let ids = transactional_ids(client).await?;
     let all = [
         Resources { kind: "topic", noun: "topic", operations: &["read", "write"], names: topics },

@@ -38,10 +38,11 @@ fn check_scenarios(mut scenarios: Vec<FailureScenario>, brokers: usize) -> Vec<F
     };
     let spread = "keep all brokers up, in one rack or at least three; see ottla cluster what-if";
     let mut findings = Vec::new();
-    if let Some(failure) = affected(|it| it.metadata_stops) {
+    if let Some(failure) = affected(|scenario| scenario.metadata_stops) {
         findings.push(note(format!("{failure} would stop the metadata group"), spread));
     }
-    if let Some(failure) = affected(|it| it.stopped_count > it.unreplicated_count) {
+    if let Some(failure) = affected(|scenario| scenario.stopped_count > scenario.unreplicated_count)
+    {
         findings.push(note(format!("{failure} would stop replicated partitions"), spread));
     }
     if let Some(failure) = affected(lacks_space) {

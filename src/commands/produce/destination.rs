@@ -117,7 +117,7 @@ mod tests {
                 ..ParsedRecord::default()
             };
             let note = destination.prepare(&mut line).ok();
-            let partition = destination.record(&line, 0).partition.map(|it| it.0);
+            let partition = destination.record(&line, 0).partition.map(|id| id.0);
             assert_eq!(
                 note.map(|it| (partition, it.is_some())),
                 expected,

@@ -85,7 +85,9 @@ fn versions_table(versions: &[VersionRow]) -> String {
         let references: Vec<String> = row
             .references
             .iter()
-            .map(|it| format!("{}={}:{}", it.name, it.subject, it.version))
+            .map(|reference| {
+                format!("{}={}:{}", reference.name, reference.subject, reference.version)
+            })
             .collect();
         table.row([
             row.version.to_string(),

@@ -180,10 +180,10 @@ fn check_dependents(
     )?;
     let connected = brokers.iter().flat_map(|status| {
         let old = status.clients.iter().filter(|client| client.issuer == replacement.old_subject);
-        old.map(|it| {
+        old.map(|client| {
             format!(
                 "{} is connected to broker {} with an old certificate",
-                it.subject, status.broker
+                client.subject, status.broker
             )
         })
     });

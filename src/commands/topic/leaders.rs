@@ -42,7 +42,7 @@ pub(super) async fn await_leaders(client: &Client, name: &TopicName) -> Result<E
 /// Warns if no broker is in a topic's `leader.rack`. That is not an error, because such a broker
 /// may join later.
 pub(super) async fn warn_about_empty_rack(rack: Option<&String>, client: &Client, output: &Output) {
-    let Some(rack) = rack.map(|it| it.trim()).filter(|it| !it.is_empty()) else { return };
+    let Some(rack) = rack.map(|it| it.trim()).filter(|rack| !rack.is_empty()) else { return };
     let Ok(cluster) = client.cluster().await else { return };
     if !cluster.brokers.iter().any(|broker| broker.rack.as_deref() == Some(rack)) {
         output.warn(format!(

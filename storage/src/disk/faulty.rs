@@ -598,7 +598,7 @@ mod tests {
         write(&*file, 0, b"here").unwrap();
         file.sync_data().unwrap();
         let disk = disk.process_killed().power_cut();
-        let room = || disk.room(Path::new("/")).map(|it| (it.total, it.free)).unwrap();
+        let room = || disk.room(Path::new("/")).map(|size| (size.total, size.free)).unwrap();
         assert_eq!(room(), (100, 96));
         disk.remove(Path::new(FILE_A)).unwrap();
         assert_eq!(room(), (100, 100));

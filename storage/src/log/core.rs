@@ -201,7 +201,7 @@ impl LogCore {
         let reason = unreadable
             .as_ref()
             .filter(|it| !it.fault.is_transient() && inner.catalogue.has_segment(it.first))
-            .map(|it| it.reason.clone());
+            .map(|entries| entries.reason.clone());
         let damage = inner.damage.damage();
         match reason {
             reason if damage.is_empty() => reason,
@@ -240,7 +240,7 @@ impl LogCore {
             .unreadable()
             .as_ref()
             .filter(|it| it.first == hole.segment)
-            .map(|it| it.reason.clone());
+            .map(|entries| entries.reason.clone());
         let cause = cause.unwrap_or_else(|| format!("log of {}", self.name));
         crate::fault::damaged(format!("{cause}: {hole}"), hole.offsets.clone())
     }

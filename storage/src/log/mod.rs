@@ -595,7 +595,8 @@ impl LogCore {
         let inner = self.lock();
         let end = range.end.min(inner.next_index());
         let cached_from = inner.tail.first().max(range.start).min(end);
-        let cached = (cached_from.get()..end.get()).filter_map(|it| inner.tail.get(Index::new(it)));
+        let cached =
+            (cached_from.get()..end.get()).filter_map(|index| inner.tail.get(Index::new(index)));
         let mut bytes = cached.map(|entry| u64::from(entry.header.payload_len)).sum();
         let active =
             inner.catalogue.active.iter().filter_map(|it| Some((it.first, it.sealed_end()?)));

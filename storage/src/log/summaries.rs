@@ -59,7 +59,7 @@ pub(super) fn load_batch_bytes(
         let row = state.get(Table::Node, &key(BATCH_BYTES, group, sealed.first.get()))?;
         let sizes: Option<(u64, u64)> = row.map(|row| codec::decode(&row)).transpose()?;
         // An earlier release may have rewritten the segment without updating the row.
-        sealed.batch_bytes = sizes.filter(|(bytes, _)| *bytes == sealed.bytes).map(|it| it.1);
+        sealed.batch_bytes = sizes.filter(|(bytes, _)| *bytes == sealed.bytes).map(|size| size.1);
     }
     Ok(())
 }
@@ -191,8 +191,10 @@ impl LogCore {
             let batch_bytes = self.sum_batch_bytes(sealed.first..sealed.end.first_kept())?;
             let _rows = self.lock_rows();
             let mut inner = self.lock();
-            if let Some(current) =
-                inner.catalogue.sealed_at(sealed.end.position.index).filter(|it| **it == sealed)
+            if let Some(current) = inner
+                .catalogue
+                .sealed_at(sealed.end.position.index)
+                .filter(|current| **current == sealed)
             {
                 current.batch_bytes = Some(batch_bytes);
                 let measured = current.clone();

@@ -88,7 +88,7 @@ fn intact_indexes(store: &Store) -> Vec<u64> {
 fn patch(store: &Store, model: &Model, is_offered: impl Fn(u64) -> bool) {
     for hole in store.damage(GROUP).unwrap().holes {
         let offered =
-            (hole.entries.start.get()..hole.entries.end.get()).filter(|it| is_offered(*it));
+            (hole.entries.start.get()..hole.entries.end.get()).filter(|index| is_offered(*index));
         let entries = offered.map(|index| model.entries[index as usize].clone());
         let mut patch = store.patch(GROUP, hole.segment).unwrap();
         patch
@@ -99,7 +99,9 @@ fn patch(store: &Store, model: &Model, is_offered: impl Fn(u64) -> bool) {
 }
 
 fn check_reads(log: &Log, model: &Model, lost: &BTreeSet<u64>) {
-    for (header, payload) in model.entries.iter().filter(|it| it.0.kind == EntryKind::Data) {
+    for (header, payload) in
+        model.entries.iter().filter(|(header, _)| header.kind == EntryKind::Data)
+    {
         let read = log.read(header.base_offset, model.next_offset(), 1 << 20);
         if lost.contains(&header.position.index.get()) {
             assert!(log.prefixes(header.position.index..Index::new(ENTRIES), 1).is_err());

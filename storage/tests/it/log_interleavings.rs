@@ -96,7 +96,7 @@ impl Harness {
             let promises = &mut machine.logs[log];
             assert!(std::mem::replace(&mut promises.completed_term, term) < term, "out of order");
             // Entries of later terms have replaced truncated ones.
-            let unchanged = promises.entries.iter().take(count).take_while(|it| it.0 <= term);
+            let unchanged = promises.entries.iter().take(count).take_while(|entry| entry.0 <= term);
             let unchanged = unchanged.count();
             // Log 0 does not flush its appends.
             if is_vote || log > 0 {
@@ -192,7 +192,8 @@ fn check(seed: u64, logs: u64, has_threads: bool, actions: &[(Choice, Action)]) 
             assert!(entry.payload[16..] == batch(1, *bytes, *term)[16..], "{index} has changed");
         }
         assert!(log.terms().is_sorted(), "a truncated entry has returned: {:?}", log.terms());
-        let vote = log.vote().unwrap().map_or(0, |it| u64::from_be_bytes(it.try_into().unwrap()));
+        let vote =
+            log.vote().unwrap().map_or(0, |bytes| u64::from_be_bytes(bytes.try_into().unwrap()));
         assert!(vote >= promises.vote, "vote {vote} after {}", promises.vote);
     }
 }

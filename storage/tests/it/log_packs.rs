@@ -138,7 +138,8 @@ fn a_salvage_has_every_intact_batch_once_and_names_the_rest() {
         drop((log, store));
         for path in RealDisk.list(&dir.path().join(format!("segments/{GROUP}"))).unwrap() {
             let mut bytes = fs::read(&path).unwrap();
-            let found = bytes.windows(damaged.len().max(1)).position(|it| it == damaged.as_bytes());
+            let found =
+                bytes.windows(damaged.len().max(1)).position(|window| window == damaged.as_bytes());
             if let Some(at) = found {
                 bytes[at..][..8].fill(0);
                 fs::write(path, bytes).unwrap();

@@ -180,7 +180,8 @@ fn a_cached_read_leaves_damage_to_the_blocking_read() {
         // Only the sixth batch has this value.
         let value = format!("{:016x}{:08x}", 5, 0).repeat(2);
         let contents = fs::read(&path).unwrap();
-        let at = contents.windows(value.len()).position(|it| it == value.as_bytes()).unwrap();
+        let at =
+            contents.windows(value.len()).position(|window| window == value.as_bytes()).unwrap();
         let file = fs::OpenOptions::new().write(true).open(&path).unwrap();
         file.write_all_at(b"!", at as u64).unwrap();
 

@@ -303,7 +303,7 @@ fn the_last_write_is_not_taken_for_torn_if_both_its_copies_are_damaged() {
     let original = segment[end - 8..end].to_vec();
     segment[end - 8..end].iter_mut().for_each(|byte| *byte ^= 0xff);
     let journal = files.bytes("journal");
-    let start = journal.windows(8).rposition(|it| it == original).unwrap();
+    let start = journal.windows(8).rposition(|window| window == original).unwrap();
     journal[start..start + 8].iter_mut().for_each(|byte| *byte ^= 0xff);
     assert!(open_or_accept(&files.write(), EngineKind::Segment).is_none());
 }

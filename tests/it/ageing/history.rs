@@ -179,14 +179,15 @@ async fn ten_times_the_history_costs_no_more_than_half_as_much_again() {
     cluster.verify().await;
 
     // Times are only reported, because they depend on the machine's other work.
-    for (age, it) in [("young", &young), ("old", &old)] {
+    for (age, footprint) in [("young", &young), ("old", &old)] {
         eprintln!(
-            "{age}: ready in {:.2?}, idle at {:.1} % CPU; {it:?}",
-            it.start, it.idle_cpu_percent
+            "{age}: ready in {:.2?}, idle at {:.1} % CPU; {footprint:?}",
+            footprint.start, footprint.idle_cpu_percent
         );
     }
-    let sizes =
-        |it: &Footprint| [it.memory_bytes, it.open_files, it.state_bytes.max(STATE_BYTES_FLOOR)];
+    let sizes = |footprint: &Footprint| {
+        [footprint.memory_bytes, footprint.open_files, footprint.state_bytes.max(STATE_BYTES_FLOOR)]
+    };
     for (young_size, old_size) in sizes(&young).into_iter().zip(sizes(&old)) {
         assert!(2 * old_size <= 3 * young_size, "{young:?} has become {old:?}");
     }

@@ -14,8 +14,9 @@ async fn a_coordinator_warns_before_it_is_full_and_then_refuses_new_groups() {
     let offsets = json!({"offsets": [{"topic": "t", "partition": 0, "offset": 0}]});
     let commit = async |number: u32| {
         let line = format!("PUT /v1/groups/g{number}/offsets");
-        let send =
-            async || Some(http::send(node.line(&line, &offsets)).await.0).filter(|it| *it < 500);
+        let send = async || {
+            Some(http::send(node.line(&line, &offsets)).await.0).filter(|status| *status < 500)
+        };
         eventually("the coordinator responds", send).await
     };
     let commit_all = async |numbers: std::ops::Range<u32>| {

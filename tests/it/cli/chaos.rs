@@ -106,7 +106,7 @@ impl Run {
     async fn until_children_run(&mut self) {
         self.until("three nodes and three children run", |run| {
             let processes = run.processes();
-            let count = |text| processes.iter().filter(|it| it.1.contains(text)).count();
+            let count = |text| processes.iter().filter(|process| process.1.contains(text)).count();
             run.path("daemon").exists() && count(" server ") == 3 && count("sleep 900") >= 3
         })
         .await;

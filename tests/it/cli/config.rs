@@ -50,7 +50,8 @@ async fn a_cluster_setting_takes_effect_on_every_broker_and_persists() {
     // The setting is stored in the metadata, so it survives a restart.
     let demo = Demo::start_in(demo.stop());
     let settings = demo.json(&["config", "list"]);
-    let level = settings.as_array().unwrap().iter().find(|it| it["name"] == "log-level").unwrap();
+    let level =
+        settings.as_array().unwrap().iter().find(|setting| setting["name"] == "log-level").unwrap();
     assert_eq!((&level["value"], &level["is_default"]), (&"debug".into(), &false.into()));
     let explanation = demo.stdout_of(&["config", "explain", "log-level"]);
     assert!(explanation.contains("the cluster"), "{explanation}");

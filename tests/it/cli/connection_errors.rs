@@ -38,7 +38,7 @@ async fn assert_rejected(flags: &str, message: &str, hint: &str) -> Value {
 
 /// Returns the level of the first finding of a check.
 fn level<'a>(findings: &'a Value, check: &str) -> &'a Value {
-    &findings.as_array().unwrap().iter().find(|it| it["what"] == check).unwrap()["level"]
+    &findings.as_array().unwrap().iter().find(|finding| finding["what"] == check).unwrap()["level"]
 }
 
 #[tokio::test(flavor = "multi_thread")]

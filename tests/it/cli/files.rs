@@ -168,7 +168,9 @@ fn produce_keeps_every_part_of_the_records_that_rpk_prints() {
     assert_eq!((code, notes.matches("tombstones").count()), (0, 1), "{notes}");
     let lines = topic.demo.stdout_of(&["consume", "t", "-n", "3", "--format", "json"]);
     let records = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
-    let parts = records.map(|it| json!([it["timestamp"], it["key"], it["value"], it["headers"]]));
+    let parts = records.map(|record| {
+        json!([record["timestamp"], record["key"], record["value"], record["headers"]])
+    });
     let headers = json!([{"name": "via", "value": "web"}, {"name": "via", "value": ""}]);
     assert_eq!(
         parts.collect::<Value>(),

@@ -157,7 +157,7 @@ async fn a_search_names_a_partition_without_a_leader_and_returns_the_other_match
         let output = tokio::process::Command::from(command).output().await.unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(6), "{stderr}");
-        let has_matches = [b"02", b"20"].iter().any(|it| output.stdout == **it);
+        let has_matches = [b"02", b"20"].iter().any(|expected| output.stdout == **expected);
         (has_matches && stderr.contains("partition 1 of topic t could not be searched"))
             .then_some(())
     })

@@ -41,8 +41,12 @@ async fn check_listing(site: &Site) {
         ("--limit 1", vec!["app"]),
     ] {
         let listed = site.run_ok(&format!("transaction list {flags}")).await.result;
-        let ids: Vec<_> =
-            listed.as_array().unwrap().iter().map(|it| &it["transactional_id"]).collect();
+        let ids: Vec<_> = listed
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|transaction| &transaction["transactional_id"])
+            .collect();
         assert_eq!(ids, expected, "{flags}");
     }
     for line in ["transaction list".to_owned(), format!("transaction describe {idle}")] {

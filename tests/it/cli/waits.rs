@@ -43,8 +43,10 @@ impl Running {
     /// Reads standard error until a line contains `text`.
     async fn expect(&mut self, text: &str) {
         while !self.seen.last().is_some_and(|line| line.contains(text)) {
-            let line =
-                timeout(DEADLINE, self.stderr.next_line()).await.ok().and_then(|it| it.unwrap());
+            let line = timeout(DEADLINE, self.stderr.next_line())
+                .await
+                .ok()
+                .and_then(|read| read.unwrap());
             self.seen.push(line.unwrap_or_else(|| panic!("no {text:?} in {:?}", self.seen)));
         }
     }

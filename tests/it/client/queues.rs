@@ -124,8 +124,9 @@ async fn a_worker_applies_each_decision_and_survives_a_panic() {
             _ => Decision::Ack,
         }
     };
-    let stop =
-        wait_for_counts(&queue, |it| (it.acknowledged_total, it.dead, it.delayed) == (3, 1, 1));
+    let stop = wait_for_counts(&queue, |counts| {
+        (counts.acknowledged_total, counts.dead, counts.delayed) == (3, 1, 1)
+    });
     let totals = Box::pin(queue.worker().concurrency(3).run(handler, stop)).await.unwrap();
     assert_eq!(
         [totals.acknowledged, totals.released, totals.rejected, totals.unconfirmed],

@@ -20,7 +20,12 @@ async fn ottla_error(cluster: &Cluster, args: &[&str]) -> String {
 
 async fn replicas(cluster: &Cluster, topic: &str) -> Vec<Value> {
     let view = eventually("the topic is described", async || cluster.describe(topic).await).await;
-    view["partitions"].as_array().unwrap().iter().map(|it| it["replicas"].clone()).collect()
+    view["partitions"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|partition| partition["replicas"].clone())
+        .collect()
 }
 
 pub async fn wait_for_moves(cluster: &Cluster, node: usize) {
@@ -85,7 +90,7 @@ async fn partitions_are_reassigned_under_load_while_their_leader_fails() {
                 .ok()?;
             let groups = text.lines().filter(|line| line.starts_with("ottla_raft_groups_"));
             let roles = ["leading", "following", "electing"];
-            let open = groups.filter(|line| roles.iter().any(|roles| line.contains(roles)));
+            let open = groups.filter(|line| roles.iter().any(|role| line.contains(role)));
             let open: usize =
                 open.map(|line| line.rsplit(' ').next().unwrap().parse::<usize>().unwrap()).sum();
             // The metadata group counts as one more.
@@ -126,10 +131,10 @@ async fn a_lost_node_is_replaced_and_cannot_rejoin() {
     cluster.kill(2);
     eventually("no replica is assigned to the dead node", async || {
         let view = cluster.get(0, "/v1/topics/kept").await?;
-        let is_repaired = |it: &Value| {
-            let replicas = it["replicas"].as_array().unwrap();
+        let is_repaired = |partition: &Value| {
+            let replicas = partition["replicas"].as_array().unwrap();
             !replicas.contains(&json!(3))
-                && it["in_sync"].as_array().unwrap().len() == replicas.len()
+                && partition["in_sync"].as_array().unwrap().len() == replicas.len()
         };
         view["partitions"].as_array()?.iter().all(is_repaired).then_some(())
     })
@@ -566,7 +571,11 @@ async fn a_move_off_a_leaving_broker_cannot_be_cancelled() {
     }
     let moves = ottla_json(&cluster, 0, &["partition", "moves"]).await;
     let is_moving = |name: &str| {
-        moves.as_array().unwrap().iter().any(|it| it["name"] == name && it["from"] != it["to"])
+        moves
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|entry| entry["name"] == name && entry["from"] != entry["to"])
     };
     assert!(is_moving("t-0") && !is_moving("u-0"), "{moves}");
     let cancel = ["partition", "cancel", "t-0", "--dry-run"];

@@ -57,7 +57,7 @@ async fn create_evenly(cluster: &Cluster, partitions: u32) {
     eventually("the controller sees all brokers", async || {
         let controller = cluster.get(0, "/v1/cluster").await?["controller"].as_u64()?;
         let view = cluster.get(controller as usize - 1, "/v1/cluster").await?;
-        view["brokers"].as_array()?.iter().all(|it| it["alive"] == true).then_some(())
+        view["brokers"].as_array()?.iter().all(|broker| broker["alive"] == true).then_some(())
     })
     .await;
     cluster.create_topic("t", partitions, json!({})).await;
@@ -110,7 +110,10 @@ async fn a_repair_leaves_every_disk_ample_and_a_new_broker_completes_it() {
 
     let new = cluster.add_node();
     start_on_small_disk(&mut cluster, new);
-    wait_for_partitions(&cluster, "the repair is complete", |it| !it.replicas.contains(&4)).await;
+    wait_for_partitions(&cluster, "the repair is complete", |partition| {
+        !partition.replicas.contains(&4)
+    })
+    .await;
     assert_eq!(cluster.read_all(0, "t", 0).await.last().unwrap().1, "last");
 }
 
@@ -148,15 +151,19 @@ async fn the_spread_over_racks_returns_after_an_outage() {
 
     repair_soon(&cluster).await;
     cluster.kill(3);
-    wait_for_partitions(&cluster, "rack c is replaced", |it| !it.replicas.contains(&4)).await;
+    wait_for_partitions(&cluster, "rack c is replaced", |partition| {
+        !partition.replicas.contains(&4)
+    })
+    .await;
     wait_for_warning(&cluster, "and the metadata span fewer racks", true).await;
     wait_for_warning(&cluster, "spread over racks: broker 4 does not respond", true).await;
 
     start(&mut cluster, 3);
-    let racks = |it: &PartitionView| -> BTreeSet<_> {
-        it.replicas.iter().map(|id| RACKS[*id as usize - 1]).collect()
+    let racks = |partition: &PartitionView| -> BTreeSet<_> {
+        partition.replicas.iter().map(|id| RACKS[*id as usize - 1]).collect()
     };
-    wait_for_partitions(&cluster, "all racks are used", |it| racks(it).len() == 3).await;
+    wait_for_partitions(&cluster, "all racks are used", |partition| racks(partition).len() == 3)
+        .await;
     wait_for_warning(&cluster, "racks", false).await;
 }
 
@@ -169,7 +176,10 @@ async fn topics_are_created_and_grown_while_one_of_three_brokers_is_down() {
     cluster.produce_until_accepted(0, "t", &[json!({ "partition": 2, "value": "v" })]).await;
 
     cluster.start_node(2);
-    wait_for_partitions(&cluster, "broker 3 has its replicas", |it| it.in_sync.contains(&3)).await;
+    wait_for_partitions(&cluster, "broker 3 has its replicas", |partition| {
+        partition.in_sync.contains(&3)
+    })
+    .await;
     cluster.kill(0);
     assert_eq!(cluster.read_all(2, "t", 2).await[0].1, "v");
 }
@@ -190,10 +200,13 @@ async fn a_stopping_broker_gets_no_replicas() {
     })
     .await;
     cluster.create_topic("t", 8, json!({})).await;
-    wait_for_partitions(&cluster, "broker 4 has no replica", |it| !it.replicas.contains(&4)).await;
+    wait_for_partitions(&cluster, "broker 4 has no replica", |partition| {
+        !partition.replicas.contains(&4)
+    })
+    .await;
     let planned = ottla_json(&cluster, 0, &["cluster", "balance", "--dry-run"]).await;
     let mut targets =
-        planned.as_array().unwrap().iter().flat_map(|it| it["to"].as_array().unwrap());
+        planned.as_array().unwrap().iter().flat_map(|entry| entry["to"].as_array().unwrap());
     assert!(targets.all(|broker| broker != 4), "{planned}");
 }
 
@@ -230,8 +243,8 @@ async fn a_replica_that_an_io_error_stopped_is_replaced() {
     }
     drop(strace);
     repair_soon(&cluster).await;
-    wait_for_partitions(&cluster, "the spare broker has the replica", |it| {
-        it.replicas.contains(&4)
+    wait_for_partitions(&cluster, "the spare broker has the replica", |partition| {
+        partition.replicas.contains(&4)
     })
     .await;
     cluster.wait_until_healthy().await;

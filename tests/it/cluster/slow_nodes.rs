@@ -111,10 +111,10 @@ async fn a_node_with_a_stalled_disk_is_out_of_sync_and_leads_nothing() {
     let id = i32::try_from(slow + 1).unwrap();
     eventually("only the other nodes lead and are in sync", async || {
         let partitions = kafka.partitions("t").await;
-        let has_moved = partitions.iter().all(|it| {
-            it.isr_nodes.len() == 2
-                && it.isr_nodes.contains(&it.leader_id)
-                && !it.isr_nodes.contains(&id)
+        let has_moved = partitions.iter().all(|partition| {
+            partition.isr_nodes.len() == 2
+                && partition.isr_nodes.contains(&partition.leader_id)
+                && !partition.isr_nodes.contains(&id)
         });
         (partitions.len() == 3 && has_moved).then_some(())
     })

@@ -83,8 +83,9 @@ impl World {
             written.filter(|it| it.fate == Fate::Committed).map(|it| it.offset).collect();
         let Some(&offset) = committed.choose(&mut self.rng) else { return };
         // An upload that has lost a race leaves an unlisted object with the same offset.
-        let objects =
-            || objects_in(&directory).into_iter().filter(|it| offsets_of(it).contains(&offset));
+        let objects = || {
+            objects_in(&directory).into_iter().filter(|object| offsets_of(object).contains(&offset))
+        };
         agree("the eviction of the archive", async || {
             self.produce_to(ARCHIVE).await;
             let local_start = self.bounds(ARCHIVE).await.local_start;

@@ -125,8 +125,8 @@ pub async fn run_client(program: &Path, site: &Site, reads: &[Read]) -> Vec<Vec<
             continue;
         }
         let words: Vec<&str> = line.split(' ').collect();
-        let [key, value] =
-            [words[2], words[3]].map(|it| (it != "-").then(|| BASE64_STANDARD.decode(it).unwrap()));
+        let [key, value] = [words[2], words[3]]
+            .map(|word| (word != "-").then(|| BASE64_STANDARD.decode(word).unwrap()));
         records.push(as_json(
             words[0].parse().unwrap(),
             words[1].parse().unwrap(),

@@ -180,7 +180,7 @@ impl World {
         for record in &mut records {
             record["topic"] = OUTPUT.0.into();
         }
-        let as_offset = |it: &Value| json!({ "topic": it["topic"], "partition": it["partition"], "offset": it["next_offset"] });
+        let as_offset = |position: &Value| json!({ "topic": position["topic"], "partition": position["partition"], "offset": position["next_offset"] });
         let offsets: Vec<Value> =
             page["partitions"].as_array().unwrap().iter().map(as_offset).collect();
         let body = json!({

@@ -287,8 +287,9 @@ fn apply_tombstones(page: &mut Page) {
     let tombstones: Vec<Value> =
         page.records.iter().filter(|it| it["value"].is_null()).cloned().collect();
     page.records.retain(|record| {
-        !tombstones.iter().any(|it| {
-            it["key"] == record["key"] && it["offset"].as_u64() >= record["offset"].as_u64()
+        !tombstones.iter().any(|tombstone| {
+            tombstone["key"] == record["key"]
+                && tombstone["offset"].as_u64() >= record["offset"].as_u64()
         })
     });
 }

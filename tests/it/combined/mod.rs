@@ -176,8 +176,8 @@ async fn run_seed(seed: u64, coverage: Coverage) {
     let is_possible = |needed: &[Feature]| needed.iter().all(|it| features.contains(it));
     let steps: Vec<_> = STEPS.iter().filter(|(_, _, needed)| is_possible(needed)).collect();
     // Every possible step occurs at least once.
-    let mut plan: Vec<Step> = steps.iter().map(|it| it.0).collect();
-    plan.resize_with(STEPS_PER_SEED, || steps.choose_weighted(&mut rng, |it| it.1).unwrap().0);
+    let mut plan: Vec<Step> = steps.iter().map(|step| step.0).collect();
+    plan.resize_with(STEPS_PER_SEED, || steps.choose_weighted(&mut rng, |step| step.1).unwrap().0);
     plan.shuffle(&mut rng);
     let mut world = World::start(seed, rng, features, coverage).await;
     world.fill_keyed_topic().await;

@@ -31,8 +31,13 @@ impl World {
         let request = json!({ "max": max, "wait_ms": 100 });
         let response = self.call(&format!("POST queues/{QUEUE}/receive"), request).await;
         let records = response["records"].as_array().unwrap();
-        let name = |it: &Value| {
-            format!("{}-{}@{}", it["topic"].as_str().unwrap(), it["partition"], it["offset"])
+        let name = |record: &Value| {
+            format!(
+                "{}-{}@{}",
+                record["topic"].as_str().unwrap(),
+                record["partition"],
+                record["offset"]
+            )
         };
         self.note(format!(
             "receive {}",
@@ -138,7 +143,7 @@ impl World {
                 .writes
                 .iter()
                 .filter(|it| log.may_have_expired(it))
-                .map(|it| it.offset)
+                .map(|write| write.offset)
                 .collect();
             for write in &mut log.writes {
                 write.job = write.first_job();
@@ -268,9 +273,9 @@ impl World {
                 let start =
                     topic["partitions"][at.1]["log_start_offset"].as_u64().ok_or("no leader")?;
                 let listed = dead.as_array().unwrap().iter().filter(is_partition);
-                let is_rejected = |it: &Value| {
-                    it["reason"] == "rejected"
-                        && log.rejected.contains(&it["offset"].as_u64().unwrap())
+                let is_rejected = |job: &Value| {
+                    job["reason"] == "rejected"
+                        && log.rejected.contains(&job["offset"].as_u64().unwrap())
                 };
                 if partition["counts"]["dead"] != listed.clone().count()
                     || !listed.into_iter().all(is_rejected)
@@ -328,8 +333,10 @@ impl World {
 fn assert_in_order(at: At, log: &Log, record: &Value) {
     let has_key = |write: &&Write| record["key"] == write.key;
     let locked = log.writes.iter().filter(has_key).find(|it| matches!(it.job, Job::Locked { .. }));
-    let is_overtaken = |it: &&Write| {
-        it.job == Job::Ready && it.due_ms.is_none() && Some(it.offset) < record["offset"].as_u64()
+    let is_overtaken = |write: &&Write| {
+        write.job == Job::Ready
+            && write.due_ms.is_none()
+            && Some(write.offset) < record["offset"].as_u64()
     };
     let other = locked.or(log.required().filter(has_key).find(is_overtaken));
     assert!(other.is_none(), "{record} of {at:?} is delivered despite {other:?}");

@@ -50,7 +50,7 @@ async fn write_release_unfinalized() {
     let level = version["feature_level"].as_u64().unwrap() - 1;
     let folder = format!("{release}/unfinalized");
     fs::create_dir_all(release_dir(&folder)).unwrap();
-    for layout in Layout::ALL.into_iter().filter(|it| it.engine == "segment") {
+    for layout in Layout::ALL.into_iter().filter(|layout| layout.engine == "segment") {
         write_data(&folder, binary.clone(), layout, Some(level)).await;
     }
 }

@@ -231,18 +231,19 @@ pub async fn force_checkpoints(deployment: &Deployment) {
 pub async fn read_contents(deployment: &Deployment) -> Value {
     let mut topics = Map::new();
     let mut groups = Map::new();
-    for topic in
-        elements(&deployment.run_json("topic list").await).filter(|it| it["name"] != UNSETTLED)
+    for topic in elements(&deployment.run_json("topic list").await)
+        .filter(|topic| topic["name"] != UNSETTLED)
     {
         let name = topic["name"].as_str().unwrap();
         topics.insert(name.to_owned(), read_topic(deployment, name).await);
     }
     let listed = deployment.get("/v1/groups").await;
-    for group in elements(&listed["groups"]).filter(|it| it["group"] != UNSETTLED) {
+    for group in elements(&listed["groups"]).filter(|group| group["group"] != UNSETTLED) {
         let name = group["group"].as_str().unwrap();
         let view = deployment.get(&format!("/v1/groups/{name}")).await;
         let fields = ["member_id", "instance_id", "topics", "assigned", "session_timeout_ms"];
-        let members: Vec<Value> = elements(&view["members"]).map(|it| pick(it, &fields)).collect();
+        let members: Vec<Value> =
+            elements(&view["members"]).map(|member| pick(member, &fields)).collect();
         let offsets = deployment.get(&format!("/v1/groups/{name}/offsets")).await["offsets"].take();
         groups.insert(name.to_owned(), json!({ "members": members, "offsets": offsets }));
     }
@@ -262,7 +263,7 @@ pub async fn read_contents(deployment: &Deployment) -> Value {
         let settings = deployment.run_json("config list").await;
         let is_set = |it: &&Value| it["name"] == "move-bytes-per-second";
         contents["config"] =
-            elements(&settings).filter(is_set).map(|it| it["value"].clone()).collect();
+            elements(&settings).filter(is_set).map(|setting| setting["value"].clone()).collect();
     }
     contents
 }
@@ -270,7 +271,8 @@ pub async fn read_contents(deployment: &Deployment) -> Value {
 async fn read_queues(deployment: &Deployment) -> Value {
     let listed = eventually("every partition of the queues has a leader", async || {
         let listed = deployment.get("/v1/queues").await;
-        let is_available = elements(&listed["queues"]).all(|it| it["unavailable_partitions"] == 0);
+        let is_available =
+            elements(&listed["queues"]).all(|queue| queue["unavailable_partitions"] == 0);
         is_available.then_some(listed)
     });
     let stored = |summary: &Value| {
@@ -284,11 +286,12 @@ async fn read_queues(deployment: &Deployment) -> Value {
 async fn read_topic(deployment: &Deployment, name: &str) -> Value {
     let view = eventually("every partition has a leader", async || {
         let view = deployment.get(&format!("/v1/topics/{name}")).await;
-        let has_leaders = elements(&view["partitions"]).all(|it| it["leader"].is_u64());
+        let has_leaders =
+            elements(&view["partitions"]).all(|partition| partition["leader"].is_u64());
         has_leaders.then_some(view)
     });
     let view = view.await;
-    let overrides = elements(&view["config"]).filter(|it| it["is_default"] == false);
+    let overrides = elements(&view["config"]).filter(|setting| setting["is_default"] == false);
     let config: Vec<Value> = overrides.map(|it| pick(it, &["name", "value"])).collect();
     let mut partitions = Vec::new();
     for (index, partition) in elements(&view["partitions"]).enumerate() {

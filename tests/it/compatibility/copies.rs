@@ -98,7 +98,7 @@ async fn assert_copies_continue(release: &str, level: u32) {
     if level >= 6 {
         let listed = fresh.get("/v1/queues/q/scheduled").await;
         let has_job = |offset: u64| {
-            listed["jobs"].as_array().unwrap().iter().any(|it| it["offset"] == offset)
+            listed["jobs"].as_array().unwrap().iter().any(|job| job["offset"] == offset)
         };
         let written_ms = fresh.partition("jobs", 0).await.records[0]["timestamp"].as_i64().unwrap();
         assert!(has_job(3) || now_ms() >= written_ms + YEAR_MS, "a job is lost: {listed}");

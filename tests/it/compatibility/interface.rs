@@ -181,7 +181,7 @@ async fn runtime_interface(binary: &Binary) -> Interface {
         }
     }
     let topic = node.get("/v1/topics/t").await;
-    let settings = topic["config"].as_array().unwrap().iter().map(|it| text(&it["name"]));
+    let settings = topic["config"].as_array().unwrap().iter().map(|setting| text(&setting["name"]));
     interface.insert("settings of topics".to_owned(), settings.collect());
     routes(&node.get("/openapi.json").await, &mut interface);
     let error = node.request(Method::GET, "/v1/topics/absent").send().await.unwrap();
@@ -206,7 +206,9 @@ async fn metrics(node: &Deployment, interface: &mut Interface) {
     let label = Regex::new(r#"[{,](\w+)=""#).unwrap();
     let mut family = None;
     for line in exposition.lines() {
-        if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|it| it.split_once(' ')) {
+        if let Some((name, kind)) =
+            line.strip_prefix("# TYPE ").and_then(|rest| rest.split_once(' '))
+        {
             interface.entry(format!("metric {name}")).or_default().insert(format!("type={kind}"));
             // Whether a request was slow depends on the machine.
             family = Some(name).filter(|name| *name != "ottla_slow_requests");

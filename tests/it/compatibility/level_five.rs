@@ -100,7 +100,12 @@ pub async fn repack_transactions(deployment: &Deployment) {
     let mut session = connect(deployment).await;
     for topic in REPACKED {
         eventually("the aborted record is repacked away", async || {
-            session.read(topic, UNCOMMITTED).await.iter().all(|it| it != ABORTED).then_some(())
+            session
+                .read(topic, UNCOMMITTED)
+                .await
+                .iter()
+                .all(|value| value != ABORTED)
+                .then_some(())
         })
         .await;
     }

@@ -16,8 +16,8 @@ pub async fn fill(deployment: &Deployment) -> Value {
     let payments = send_payments(deployment).await;
     let event_ids = reset_group(deployment).await;
     let event = eventually("the history has the topic", async || {
-        let is_creation = |it: &Value| {
-            it["kind"] == "topic-created" && it["text"].to_string().contains("payments")
+        let is_creation = |event: &Value| {
+            event["kind"] == "topic-created" && event["text"].to_string().contains("payments")
         };
         read_history(deployment).await.into_iter().find(is_creation)
     });
@@ -27,7 +27,7 @@ pub async fn fill(deployment: &Deployment) -> Value {
 /// Returns a request whose records are spread over the partitions by their keys.
 fn payment(deployment: &Deployment, key: &str, value: &str) -> RequestBuilder {
     let records: Value =
-        (0..8).map(|it| json!({ "key": it.to_string(), "value": value })).collect();
+        (0..8).map(|key| json!({ "key": key.to_string(), "value": value })).collect();
     let request = deployment.request(Method::POST, "/v1/topics/payments/records");
     request.header("idempotency-key", key).json(&json!({ "records": records }))
 }
@@ -127,7 +127,8 @@ async fn read_history(deployment: &Deployment) -> Vec<Value> {
 /// Checks that the history still has an event that the release stored. One that this build has
 /// recorded again would be from `opened_ms` or later.
 pub async fn check_history(deployment: &Deployment, kept: &Value, opened_ms: i64) {
-    let is_kept = |event: &Value| ["kind", "text"].iter().all(|it| event[it] == kept["event"][it]);
+    let is_kept =
+        |event: &Value| ["kind", "text"].iter().all(|field| event[field] == kept["event"][field]);
     eventually("the history has the stored event", async || {
         let is_stored = |it: &Value| is_kept(it) && it["at_ms"].as_i64().unwrap() < opened_ms;
         read_history(deployment).await.iter().any(is_stored).then_some(())

@@ -117,7 +117,8 @@ pub async fn check_manifests(deployment: &Deployment) {
     let target = Site::start(1, &["--tier-location", &deployment.file("second-tier")]).await;
     target.run_ok(&format!("backup verify {}", location.display())).await;
     target.run_ok(&format!("backup restore {} --topic archive", location.display())).await;
-    let expected: Vec<_> = (0..ARCHIVED_RECORDS).map(|it| (it, it.to_string())).collect();
+    let expected: Vec<_> =
+        (0..ARCHIVED_RECORDS).map(|offset| (offset, offset.to_string())).collect();
     assert_eq!(target.cluster.read_all(0, "archive", 0).await, expected);
 }
 

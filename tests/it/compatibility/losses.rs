@@ -57,7 +57,10 @@ fn value_at(topic: &str, offset: u64) -> String {
 
 /// Returns the offsets and values that a topic starts with, without those in `lost`.
 fn records(topic: &str, lost: &[u64]) -> Vec<(u64, String)> {
-    (0..RECORDS).filter(|it| !lost.contains(it)).map(|it| (it, value_at(topic, it))).collect()
+    (0..RECORDS)
+        .filter(|offset| !lost.contains(offset))
+        .map(|offset| (offset, value_at(topic, offset)))
+        .collect()
 }
 
 /// Reads the records that a topic starts with.
@@ -136,7 +139,7 @@ pub fn damage(data: &Path, text: &str) {
     let mut damaged = 0;
     for path in files_in(&data.join("segments")) {
         let bytes = fs::read(&path).unwrap();
-        if let Some(at) = bytes.windows(text.len()).position(|it| it == text.as_bytes()) {
+        if let Some(at) = bytes.windows(text.len()).position(|window| window == text.as_bytes()) {
             let file = fs::File::options().write(true).open(&path).unwrap();
             file.write_all_at(&vec![0xa5; text.len()], at.try_into().unwrap()).unwrap();
             damaged += 1;

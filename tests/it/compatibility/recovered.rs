@@ -25,7 +25,8 @@ async fn a_recovered_cluster_keeps_its_records_offsets_and_epochs() {
     let brokers = deployment.get("/v1/cluster").await["brokers"].take();
     assert_eq!(brokers.as_array().unwrap().len(), 1, "a lost broker is back: {brokers}");
     append(&deployment, "ledger/records", json!([{ "value": "new" }])).await;
-    let expected = [(0, "before"), (1, "after"), (2, "new")].map(|(at, it)| (at, it.to_owned()));
+    let expected =
+        [(0, "before"), (1, "after"), (2, "new")].map(|(at, value)| (at, value.to_owned()));
     assert_eq!(deployment.cluster.read_all(0, "ledger", 0).await, expected);
     let partition = deployment.get("/v1/topics/ledger").await["partitions"][0].take();
     assert!(partition["leader_epoch"].as_u64() > Some(EPOCH_STEP), "{partition}");

@@ -95,7 +95,8 @@ fn earlier_folder() -> Folder {
 
 /// Returns an unexpired certificate that the CA in `dir` issued long ago without a record.
 fn unrecorded(folder: &Folder, dir: &str, name: &str) -> String {
-    let [certificate, key] = ["crt", "key"].map(|it| folder.read(&format!("{dir}/ca.{it}")));
+    let [certificate, key] =
+        ["crt", "key"].map(|extension| folder.read(&format!("{dir}/ca.{extension}")));
     Identity { certificate, key }.sign(&holder(CLUSTER.parse().unwrap(), name)).certificate
 }
 

@@ -331,7 +331,8 @@ async fn a_verification_fails_on_a_copy_whose_source_is_hidden_but_not_deleted()
     target.run("topic delete t --yes").await;
     source.run("topic create closed -p 1").await;
     source.add_user("weak").await;
-    let acls = ["read", "describe-configs"].map(|it| allow_acl("weak", it, "topic", "t"));
+    let acls =
+        ["read", "describe-configs"].map(|operation| allow_acl("weak", operation, "topic", "t"));
     add_acls(&source, &acls).await;
     let credentials = home.path().join("weak.password");
     std::fs::write(&credentials, format!("weak:{PASSWORD}")).unwrap();
@@ -390,7 +391,8 @@ async fn a_backup_says_that_it_lacks_the_schemas_of_its_records() {
     let credentials = dir.path().join("backup.password");
     std::fs::write(&credentials, format!("backup:{PASSWORD}")).unwrap();
     let allow = async |topic| {
-        let acls = ["read", "describe-configs"].map(|it| allow_acl("backup", it, "topic", topic));
+        let acls = ["read", "describe-configs"]
+            .map(|operation| allow_acl("backup", operation, "topic", topic));
         add_acls(&node, &acls).await;
     };
     let warns = async |command: &str| {

@@ -192,8 +192,10 @@ async fn a_forced_promotion_has_whole_transfers() {
             offsets["offsets"][0]["offset"].as_u64()
         };
         let reached = eventually("the teller has begun", async || position(copy).await).await;
-        eventually("the mirror advances", async || position(copy).await.filter(|it| *it > reached))
-            .await;
+        eventually("the mirror advances", async || {
+            position(copy).await.filter(|offset| *offset > reached)
+        })
+        .await;
         if round == 1 {
             (0..3).for_each(|node| bank.site.cluster.kill(node));
         }

@@ -114,7 +114,7 @@ async fn a_mirror_advances_offsets_only_with_their_output() {
     // A running mirror copies the output from behind the open transaction, and then the offset.
     let _mirror = target.spawn(&source.mirror_command(""));
     eventually("the offsets are copied", async || {
-        offset(&target, "copier").await.filter(|it| *it == 2)
+        offset(&target, "copier").await.filter(|committed| *committed == 2)
     })
     .await;
     assert_eq!(target.visible("t", 0).await, "");

@@ -206,7 +206,8 @@ async fn a_dry_run_names_the_missing_permissions_and_no_password() {
 
     // Without Describe on the cluster, the checks pass only for a user who may describe every topic
     // and group.
-    let checks = ["mirror verify", "mirror promote"].map(|it| mirror.replacen("mirror", it, 1));
+    let checks =
+        ["mirror verify", "mirror promote"].map(|command| mirror.replacen("mirror", command, 1));
     allow("describe", "topic", "*").await;
     for check in &checks {
         let refused = target.run(check).await;
@@ -232,8 +233,10 @@ async fn a_deleted_group_is_treated_like_a_reset_one_and_excluded_ones_stay_behi
     for group in ["deleted", "kept", "probe"] {
         source.commit(group, "t", 0, 2).await;
     }
-    let command = |it: &str| {
-        source.migration_command(&format!("{it} --exclude-topics can.* --exclude-groups probe"))
+    let command = |subcommand: &str| {
+        source.migration_command(&format!(
+            "{subcommand} --exclude-topics can.* --exclude-groups probe"
+        ))
     };
     source.run_ok("queue create gone -t t").await;
     target.run_ok(&command("--once")).await;

@@ -308,7 +308,8 @@ impl Model {
             self.source.run_ok(&line).await;
         }
         let listed = self.source.run_ok(&format!("backup list {location}")).await.result;
-        let complete = listed.as_array().unwrap().iter().filter(|it| it["is_complete"] == true);
+        let complete =
+            listed.as_array().unwrap().iter().filter(|backup| backup["is_complete"] == true);
         let names: Vec<&str> = complete.map(|it| it["snapshot"].as_str().unwrap()).collect();
         assert!(names.len() >= self.backups.len().min(2), "complete backups were pruned: {listed}");
         self.backups.retain(|name, _| names.contains(&name.as_str()));
@@ -437,7 +438,8 @@ fn reports_topic(output: &CommandOutput, topic: &str, text: &str) -> bool {
 }
 
 fn assert_unchanged(before: Option<&Topic>, after: Option<&Topic>, name: &str) {
-    let [before, after] = [before, after].map(|it| it.map(|it| (&it.id, it.content(), &it.groups)));
+    let [before, after] =
+        [before, after].map(|it| it.map(|topic| (&topic.id, topic.content(), &topic.groups)));
     assert_eq!(after, before, "the refused topic {name} was changed");
 }
 

@@ -196,7 +196,7 @@ async fn a_promotion_waits_for_the_start_offsets_of_queues() {
     let mut mirror = target.spawn(&source.mirror_command(""));
     for offset in 0..2 {
         eventually("the queue is copied", async || {
-            start_offset(&target).await.filter(|it| *it == offset)
+            start_offset(&target).await.filter(|start| *start == offset)
         })
         .await;
         finish(&source, offset).await;

@@ -177,8 +177,11 @@ impl Site {
         if status == StatusCode::NOT_FOUND {
             return None;
         }
-        let overrides =
-            view["config"].as_array().unwrap().iter().filter(|it| it["is_default"] == false);
+        let overrides = view["config"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|setting| setting["is_default"] == false);
         let config =
             overrides.map(|it| (it["name"].as_str().unwrap(), it["value"].clone())).collect();
         let id = view["id"].as_str().unwrap().to_owned();
@@ -190,7 +193,7 @@ impl Site {
             let group = group["group"].as_str().unwrap();
             let offsets = self.get(&format!("/v1/groups/{group}/offsets")).await;
             for row in
-                offsets["offsets"].as_array().unwrap().iter().filter(|it| it["topic"] == name)
+                offsets["offsets"].as_array().unwrap().iter().filter(|row| row["topic"] == name)
             {
                 let Some(offset) = row["offset"].as_u64() else { continue };
                 let position = (offset, row["metadata"].as_str().unwrap().to_owned());
@@ -212,7 +215,7 @@ impl Site {
                 .await;
             records.extend(page["records"].as_array().unwrap().iter().cloned());
             let [start, end, next_offset] = ["log_start_offset", "high_watermark", "next_offset"]
-                .map(|it| page[it].as_u64().unwrap());
+                .map(|field| page[field].as_u64().unwrap());
             if next_offset >= end {
                 return Partition { start, end, records };
             }
@@ -342,7 +345,7 @@ pub fn record_files(dir: &std::path::Path) -> Vec<std::path::PathBuf> {
         |path: std::path::PathBuf| if path.is_dir() { record_files(&path) } else { vec![path] };
     let mut files: Vec<_> = entries
         .flat_map(expand)
-        .filter(|it| it.extension().is_some_and(|it| it == "log"))
+        .filter(|path| path.extension().is_some_and(|it| it == "log"))
         .collect();
     files.sort();
     files

@@ -113,7 +113,7 @@ async fn run(name: &str, stop: Stop, commands: &[&str]) {
         options.flags.push(format!("--tier-location={}", tier.path().display()));
     }
     let cluster = Cluster::start(options).await;
-    let mut stage = Processes { cluster, nodes: (1..=nodes).map(|it| (it, 0)).collect(), tier };
+    let mut stage = Processes { cluster, nodes: (1..=nodes).map(|node| (node, 0)).collect(), tier };
     assert_eq!(Vec::from_iter(matrix::run(&mut stage, case, seed).await), commands, "{name}");
 }
 
@@ -165,7 +165,7 @@ fn the_manual_counts_the_cases() {
     let manual = include_str!("../../../docs/internals/simulation.md").replace(',', "");
     let count = |part: &str| Case::matching(&[part]).len();
     let mut expected = vec![format!("The matrix has {} cases", count(""))];
-    for name in matrix::case::File::ALL.iter().map(|it| it.name()) {
+    for name in matrix::case::File::ALL.iter().map(|file| file.name()) {
         expected.push(format!("| `{name}` | {} |", count(&format!("/{name}/"))));
     }
     expected.retain(|text| !manual.contains(text));

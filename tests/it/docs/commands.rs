@@ -128,7 +128,11 @@ fn shorten_bench(command: &str) -> String {
 
 /// Returns the adapted commands of the pages.
 fn script(pages: &[&str]) -> Vec<String> {
-    pages.iter().flat_map(|page| commands(&read(page))).filter_map(|it| adapt(&it)).collect()
+    pages
+        .iter()
+        .flat_map(|page| commands(&read(page)))
+        .filter_map(|command| adapt(&command))
+        .collect()
 }
 
 /// Runs commands in a shell and returns their output. The `OTTLA` variable can select another
@@ -223,9 +227,11 @@ fn the_tutorial_and_the_demo_examples_work() {
 #[ignore = "run by .ci/nightly"]
 fn the_program_of_the_tutorial_passes_only_after_its_correction() {
     let page = read("docs/start/tutorial.md");
-    let blocks: Vec<&str> = page.split("```").filter_map(|it| it.strip_prefix("bash\n")).collect();
+    let blocks: Vec<&str> =
+        page.split("```").filter_map(|block| block.strip_prefix("bash\n")).collect();
     let [program, header] = blocks[..] else { panic!("{blocks:?}") };
-    let command = commands(&page).into_iter().find(|it| it.starts_with("ottla chaos")).unwrap();
+    let command =
+        commands(&page).into_iter().find(|command| command.starts_with("ottla chaos")).unwrap();
     let run = |program: &str| {
         let commands = [format!("{command} && echo 'exit 0' || echo \"exit $?\"")];
         run_script(&commands, r#"echo "$PROGRAM" > shop.sh"#, &[], &[("PROGRAM", program)])
@@ -394,8 +400,9 @@ async fn the_discard_example_accepts_a_loss() {
 #[test]
 fn every_page_with_commands_has_a_test() {
     for (path, page) in pages() {
-        let runs_ottla =
-            commands(&page).iter().any(|it| it.starts_with("ottla ") || it.starts_with("curl "));
+        let runs_ottla = commands(&page)
+            .iter()
+            .any(|command| command.starts_with("ottla ") || command.starts_with("curl "));
         let tests = [include_str!("commands.rs"), include_str!("../../containers/manual.py")];
         let is_tested = tests.iter().any(|test| test.contains(&format!("{path:?}")));
         assert!(is_tested || !runs_ottla, "no test runs the commands of {path}");

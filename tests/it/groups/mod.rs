@@ -708,7 +708,11 @@ async fn a_member_can_seek_and_resets_its_offset_when_records_are_gone() {
 /// Polls until the error for removed records arrives.
 async fn await_gap(member: &mut Member) {
     let error = eventually("the poll fails", async || {
-        member.try_poll(Duration::from_millis(100)).await.map(|it| assert!(it.is_empty())).err()
+        member
+            .try_poll(Duration::from_millis(100))
+            .await
+            .map(|polled| assert!(polled.is_empty()))
+            .err()
     })
     .await;
     assert_eq!(error.kind, ErrorKind::OffsetOutOfRange, "{error}");

@@ -36,7 +36,7 @@ impl History {
 
     /// Returns a history to which all nodes have contributed.
     pub async fn complete(cluster: &Cluster, node: usize) -> Self {
-        Self::when(cluster, node, "", |it| !it.has_gap("unreachable")).await
+        Self::when(cluster, node, "", |history| !history.has_gap("unreachable")).await
     }
 
     pub fn has_gap(&self, reason: &str) -> bool {

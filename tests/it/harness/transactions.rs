@@ -113,7 +113,9 @@ impl TransactionalProducer {
             records: Some(batch.into_bytes()),
         };
         let response = self
-            .call(PRODUCE, &request, |it| it.responses[0].partition_responses[0].error_code)
+            .call(PRODUCE, &request, |response| {
+                response.responses[0].partition_responses[0].error_code
+            })
             .await;
         let result = &response.responses[0].partition_responses[0];
         assert_eq!(result.error_code, 0, "{:?}", result.error_message);
@@ -171,7 +173,7 @@ impl TransactionalProducer {
             producer_epoch: self.epoch,
             committed,
         };
-        let response = self.call(END_TXN, &request, |it| it.error_code).await;
+        let response = self.call(END_TXN, &request, |response| response.error_code).await;
         if response.error_code == 0 {
             self.producer_id = response.producer_id;
             self.epoch = response.producer_epoch;

@@ -106,7 +106,7 @@ async fn a_marker_is_neither_a_ready_job_nor_a_lost_one() {
 async fn a_count_that_starts_inside_a_compacted_batch_is_exact() {
     let (cluster, http) = start_with_maintenance(json!({})).await;
     let records: Vec<Value> = (0..1000)
-        .map(|it| json!({ "key": (it % 10 * (it % 7)).to_string(), "value": "v" }))
+        .map(|number| json!({ "key": (number % 10 * (number % 7)).to_string(), "value": "v" }))
         .collect();
     http.call("POST topics/t/records", json!({ "records": records })).await;
     assert_eq!(count(&http, "").await, (0, 1000));

@@ -336,8 +336,10 @@ async fn json_values_are_returned_as_json_and_a_registry_is_optional() {
     node.create("t", &records).await;
     let path = "/v1/topics/t/partitions/0/records?offset=0";
     let lines = node.lines(&format!("{path}&decode=json")).await;
-    let pairs: Value =
-        lines[1..].iter().map(|it| json!([it["value"], it["value_encoding"]])).collect();
+    let pairs: Value = lines[1..]
+        .iter()
+        .map(|record| json!([record["value"], record["value_encoding"]]))
+        .collect();
     let expected = json!([
         ["quoted", "json"],
         [null, "json"],

@@ -21,14 +21,14 @@ async fn poll(client: &Client, next: &mut String) -> Vec<u64> {
     eventually("a poll has records", async || {
         let page = client.json(next).await;
         page["next"].as_str().unwrap().clone_into(next);
-        Some(offsets(&page)).filter(|it| !it.is_empty())
+        Some(offsets(&page)).filter(|found| !found.is_empty())
     })
     .await
 }
 
 async fn committed(client: &Client) -> Vec<Value> {
     let stored = client.json("/v1/groups/g/offsets").await;
-    stored["offsets"].as_array().unwrap().iter().map(|it| it["offset"].clone()).collect()
+    stored["offsets"].as_array().unwrap().iter().map(|commit| commit["offset"].clone()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -147,7 +147,8 @@ async fn equal_json_keys_meet_in_one_partition() {
         let records = keys.map(|key| format!(r#"{{"key":{key}}}"#)).join(",");
         let body = format!(r#"{{"records":[{records}]}}"#);
         let (_, stored) = send(client.post("/v1/topics/t/records", "application/json", body)).await;
-        let partitions = [0, 1].map(|it| stored["offsets"][it]["partition"].as_u64().unwrap());
+        let partitions =
+            [0, 1].map(|index| stored["offsets"][index]["partition"].as_u64().unwrap());
         let body = format!(r#"{{"records":[{{"key":{{"b":2,"a":{number}}},"value":1}}]}}"#);
         let (_, v2) = send(client.post("/topics/t", "application/json", body)).await;
         assert_eq!(partitions, [v2["offsets"][0]["partition"].as_u64().unwrap(); 2]);

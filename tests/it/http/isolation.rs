@@ -54,7 +54,8 @@ async fn every_read_ends_where_its_isolation_says() {
         etags.push(header(&response, "etag"));
         let page: Value = response.json().await.unwrap();
         assert_eq!(values(&page), expected, "{query}");
-        let ends = ["next_offset", "last_stable_offset", "high_watermark"].map(|it| &page[it]);
+        let ends =
+            ["next_offset", "last_stable_offset", "high_watermark"].map(|field| &page[field]);
         assert_eq!(json!(ends), json!([end, 3, 5]), "{query}");
 
         let page = client.json(&format!("/v1/topics/t/records?{query}")).await;
@@ -67,7 +68,7 @@ async fn every_read_ends_where_its_isolation_says() {
 
         let tail = client.request(Method::HEAD, &format!("/v1/topics/t/partitions/0?{query}"));
         let tail = tail.send().await.unwrap();
-        let headers = ["next-offset", "last-stable-offset", "etag"].map(|it| header(&tail, it));
+        let headers = ["next-offset", "last-stable-offset", "etag"].map(|name| header(&tail, name));
         assert_eq!(headers, [end.to_string().as_str(), "3", "\"4\""]);
     }
     assert!(etags[0] == etags[1] && etags[0] != etags[2], "{etags:?}");

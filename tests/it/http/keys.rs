@@ -70,7 +70,8 @@ async fn fill(client: &Client, numbers: std::ops::Range<u64>) {
 }
 
 fn index_files(data: &Path) -> Vec<PathBuf> {
-    let list = |dir: PathBuf| dir.read_dir().into_iter().flatten().map(|it| it.unwrap().path());
+    let list =
+        |dir: PathBuf| dir.read_dir().into_iter().flatten().map(|entry| entry.unwrap().path());
     list(data.join("keys")).flat_map(list).collect()
 }
 
@@ -339,7 +340,7 @@ async fn an_index_is_kept_over_restarts_and_rebuilt_if_it_is_damaged() {
     fill(&client, 0..80_000).await;
     assert!(!cluster.data_dir(0).join("keys").exists(), "an unused index costs nothing");
     let expected =
-        |from: u64| (from..80).map(|it| format!("{}", it * 1000 + 7)).collect::<Vec<_>>();
+        |from: u64| (from..80).map(|number| format!("{}", number * 1000 + 7)).collect::<Vec<_>>();
     assert_eq!(get(&client, "k7").await.0, "79007");
     let files = index_files(cluster.data_dir(0));
     assert!(!files.is_empty());
@@ -399,7 +400,7 @@ async fn a_stream_has_only_its_keys_and_resumes_without_a_gap() {
     };
     let next = async |events: &mut EventReader, count| {
         let mut values: Vec<_> =
-            events.next_records(count).await.into_iter().map(|it| it.1).collect();
+            events.next_records(count).await.into_iter().map(|record| record.1).collect();
         values.sort();
         values
     };

@@ -55,7 +55,7 @@ async fn a_raw_read_reports_the_headers_that_a_proxy_could_not_pass() {
     let (cluster, client) = start_one_node("t", 1).await;
     let large = "x".repeat(6000);
     let mut headers = vec![json!({ "name": "large", "value": large })];
-    headers.extend((0..150).map(|it| json!({ "name": format!("h{it}"), "value": "v" })));
+    headers.extend((0..150).map(|number| json!({ "name": format!("h{number}"), "value": "v" })));
     client.produce_records("t", &[json!({ "key": large, "value": "v", "headers": headers })]).await;
     let read = client
         .get("/v1/topics/t/partitions/0/records")

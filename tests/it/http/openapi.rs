@@ -321,7 +321,7 @@ async fn real_responses_have_only_described_headers_and_media_types() {
         if !body.is_empty() {
             request = request.header("content-type", "application/json").body(*body);
         }
-        for (name, value) in headers.split(", ").filter_map(|it| it.split_once(": ")) {
+        for (name, value) in headers.split(", ").filter_map(|header| header.split_once(": ")) {
             request = request.header(name, value);
         }
         let response = request.send().await.unwrap();
@@ -330,7 +330,7 @@ async fn real_responses_have_only_described_headers_and_media_types() {
         let operation = &api["paths"][target.split('?').next().unwrap()][method.to_lowercase()];
         let described = resolve(&api, &operation["responses"][status.to_string()]);
         for name in response.headers().keys().map(reqwest::header::HeaderName::as_str) {
-            let is_described = keys(&described["headers"]).any(|it| it == name);
+            let is_described = keys(&described["headers"]).any(|key| key == name);
             assert!(is_described || GENERIC_HEADERS.contains(&name), "{line}: {status}: {name}");
         }
         if let Some(media_type) = response.headers().get("content-type") {

@@ -22,13 +22,14 @@ async fn places(client: &Client, key: &str, records: &Value) -> Vec<Value> {
         .as_array()
         .unwrap()
         .iter()
-        .map(|it| json!([it["partition"], it["offset"]]))
+        .map(|position| json!([position["partition"], position["offset"]]))
         .collect()
 }
 
 /// Returns `count` records, of which the first has no key.
 fn records(name: &str, count: usize) -> Value {
-    let record = |it| json!({ "key": (it > 0).then_some(it), "value": format!("{name}/{it}") });
+    let record =
+        |index| json!({ "key": (index > 0).then_some(index), "value": format!("{name}/{index}") });
     (0..count).map(record).collect()
 }
 
@@ -117,8 +118,9 @@ async fn other_content_is_refused_whichever_partition_it_goes_to() {
 async fn a_retry_is_recognized_although_the_topic_would_now_refuse_it() {
     let (cluster, client) = start_one_node("t", 2).await;
     let value = "x".repeat(2000);
-    let large: Value =
-        (0..2).map(|it| json!({ "topic": "t", "partition": it, "value": value })).collect();
+    let large: Value = (0..2)
+        .map(|partition| json!({ "topic": "t", "partition": partition, "value": value }))
+        .collect();
     let transact = async |key: &str| {
         let request = client.line("POST /v1/transactions", &json!({ "records": large }));
         send(request.header("idempotency-key", key)).await

@@ -73,8 +73,8 @@ impl SessionReader {
     pub async fn check_up_to_date(&mut self) -> Result<(), String> {
         let topics = self.positions.iter().map(|(key, offset)| entry(key, *offset)).collect();
         let request = Request { isolation_level: 1, topics, ..fetch_request(0, 0) };
-        let state = |it: &PartitionData| {
-            (it.error_code, it.log_start_offset, it.last_stable_offset, it.high_watermark)
+        let state = |data: &PartitionData| {
+            (data.error_code, data.log_start_offset, data.last_stable_offset, data.high_watermark)
         };
         for (key, data) in partitions_of(self.connection.call(FETCH, &request).await) {
             let known = self.latest.get(&key).map(state);

@@ -67,7 +67,8 @@ async fn naming_the_listener_and_adding_another_interrupts_no_client() {
     let missing = r#"the Kafka listener "external" is missing on brokers 2, 3"#;
     eventually("health and the log name the incomplete listener", async || {
         let health = cluster.get(1, "/v1/cluster/health").await?;
-        let problem = health["problems"].as_array()?.iter().find(|it| it["kind"] == "settings")?;
+        let problem =
+            health["problems"].as_array()?.iter().find(|problem| problem["kind"] == "settings")?;
         let is_reported = problem["message"].as_str()?.starts_with(missing);
         (is_reported && cluster.log_text(0).contains(missing)).then_some(())
     })

@@ -64,7 +64,8 @@ async fn corruption_in_a_sole_replica_fails_reads_permanently_and_is_reported() 
     cluster.wait_until_healthy().await;
 
     // The error is retriable until the node has looked for another copy.
-    let is_final = async || Some(fetch_batch_at(&cluster, 1).await).filter(|it| it.0 != 503);
+    let is_final =
+        async || Some(fetch_batch_at(&cluster, 1).await).filter(|response| response.0 != 503);
     let (status, body) = eventually("the loss is confirmed", is_final).await;
     assert_eq!((status, &body["retriable"]), (500, &json!(false)), "{body}");
     let message = body["message"].as_str().unwrap();
@@ -105,7 +106,7 @@ async fn a_sole_replica_that_cannot_be_opened_is_explained_and_can_be_dumped() {
     let files = std::fs::read_dir(first_segment(&cluster, 0).parent().unwrap()).unwrap();
     let active = files.map(|file| file.unwrap().path()).max().unwrap();
     let mut bytes = std::fs::read(&active).unwrap();
-    let at = bytes.windows(marker.len()).position(|it| it == marker.as_bytes()).unwrap();
+    let at = bytes.windows(marker.len()).position(|window| window == marker.as_bytes()).unwrap();
     bytes[at] ^= 1;
     std::fs::write(&active, &bytes).unwrap();
 
@@ -127,7 +128,7 @@ async fn a_sole_replica_that_cannot_be_opened_is_explained_and_can_be_dumped() {
     let value = |line| serde_json::from_str::<Value>(line).unwrap()["value"].clone();
     let stdout = String::from_utf8(output.stdout).unwrap();
     // The first line describes the log.
-    let intact = (0..RECORDS).filter(|it| *it != damaged);
+    let intact = (0..RECORDS).filter(|offset| *offset != damaged);
     assert!(stdout.lines().skip(1).map(value).eq(intact.map(|it| json!(padded_value(it)))));
     assert!(std::fs::read(&active).unwrap() == bytes, "the dump modified the segment");
 }
@@ -139,7 +140,8 @@ fn destroy_record(cluster: &Cluster, node: usize, number: u64) {
     let files = std::fs::read_dir(first_segment(cluster, node).parent().unwrap()).unwrap();
     for path in files.map(|file| file.unwrap().path()) {
         let bytes = std::fs::read(&path).unwrap();
-        if let Some(at) = bytes.windows(marker.len()).position(|it| it == marker.as_bytes()) {
+        if let Some(at) = bytes.windows(marker.len()).position(|window| window == marker.as_bytes())
+        {
             let file = File::options().write(true).open(path).unwrap();
             return file.write_all_at(&[0xff; 4096], at as u64 - 2048).unwrap();
         }

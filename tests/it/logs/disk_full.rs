@@ -163,8 +163,9 @@ async fn a_key_is_read_on_a_full_disk_unless_its_index_needs_space() {
     };
     let cluster = start_on_disk(&disk, 8 << 20).await;
     // An index keeps at most 65,536 entries in memory.
-    let records: Vec<_> =
-        (0..70_000).map(|it| json!({"key": format!("k{it}"), "value": it.to_string()})).collect();
+    let records: Vec<_> = (0..70_000)
+        .map(|number| json!({"key": format!("k{number}"), "value": number.to_string()}))
+        .collect();
     for topic in ["indexed", "unindexed", "full"] {
         create_unreplicated_topic(&cluster, topic).await;
         let path = format!("/v1/topics/{topic}/records");

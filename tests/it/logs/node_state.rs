@@ -23,7 +23,8 @@ async fn assert_refuses_to_start(cluster: &mut Cluster, advice: &str) {
 async fn a_single_node_keeps_its_records_whichever_shared_file_is_lost() {
     let mut cluster = Cluster::start(Options { nodes: 1, ..Options::three("segment") }).await;
     ottla_json(&cluster, 0, &["topic", "create", "t"]).await;
-    let records: Vec<Value> = (0..RECORDS).map(|it| json!({"value": it.to_string()})).collect();
+    let records: Vec<Value> =
+        (0..RECORDS).map(|number| json!({"value": number.to_string()})).collect();
     cluster.produce_until_accepted(0, "t", &records).await;
     let dir = cluster.nodes[0].data.clone();
     let data = dir.to_str().unwrap();

@@ -14,8 +14,9 @@ fn now_ms() -> i64 {
 
 /// Returns the history once all its events are on disk.
 async fn saved_history(cluster: &Cluster) -> History {
-    let is_ready = |it: &History| {
-        !it.has_gap("unreachable") && it.events.iter().all(|event| is_saved(cluster, event))
+    let is_ready = |history: &History| {
+        !history.has_gap("unreachable")
+            && history.events.iter().all(|event| is_saved(cluster, event))
     };
     History::when(cluster, 0, "", is_ready).await
 }
@@ -36,10 +37,10 @@ async fn check_faults(pauses: &[bool]) {
         } else {
             cluster.kill(victim);
         }
-        let history = History::when(&cluster, (victim + 1) % 3, "", |it| {
-            let leader = it.events.iter().rfind(is_election);
-            let outage = reports_of_outage(it, id, i64::MAX);
-            it.has_gap("unreachable") && leader.is_some() && !outage.is_empty()
+        let history = History::when(&cluster, (victim + 1) % 3, "", |history| {
+            let leader = history.events.iter().rfind(is_election);
+            let outage = reports_of_outage(history, id, i64::MAX);
+            history.has_gap("unreachable") && leader.is_some() && !outage.is_empty()
         })
         .await;
         let election = history.events.iter().rfind(is_election).unwrap();
@@ -68,7 +69,8 @@ async fn check_faults(pauses: &[bool]) {
         let gap = history.gaps.iter().find(|it| it.reason == "unobserved" && it.at_ms >= down_ms);
         assert!(gap.is_some_and(|gap| gap.from_ms <= Some(down_ms)), "{history:#?}");
         let after = format!("&after={}", before.position);
-        let rest = History::when(&cluster, node, &after, |it| !it.has_gap("unreachable")).await;
+        let rest =
+            History::when(&cluster, node, &after, |history| !history.has_gap("unreachable")).await;
         assert_eq!(rest.events.iter().filter(|it| it.kind == "started").count(), 3, "{rest:#?}");
         assert!(!rest.events.iter().any(|it| before.events.contains(it)), "{rest:#?}");
     }
@@ -79,8 +81,9 @@ async fn check_faults(pauses: &[bool]) {
 /// Returns the reports of the outage that node `id` was in at `at_ms`. A slow machine causes
 /// further outages, so the total is unknown.
 fn reports_of_outage(history: &History, id: u64, at_ms: i64) -> Vec<&EventView> {
-    let is_return = |it: &EventView| {
-        it.text == format!("responding again: node {id}") || (it.kind == "started" && it.node == id)
+    let is_return = |event: &EventView| {
+        event.text == format!("responding again: node {id}")
+            || (event.kind == "started" && event.node == id)
     };
     let next_return = history.events.iter().position(|it| it.at_ms > at_ms && is_return(it));
     let until_return = &history.events[..next_return.unwrap_or(history.events.len())];
@@ -118,7 +121,7 @@ async fn a_damaged_or_stalled_history_file_is_a_gap_and_stops_nothing() {
         cluster.start_node(0);
         cluster.produce_until_accepted(0, "t", &[json!({"value": harm})]).await;
         let reason = if harm == "stalled" { "unreachable" } else { "lost" };
-        let history = History::when(&cluster, 0, "", |it| it.has_gap(reason)).await;
+        let history = History::when(&cluster, 0, "", |history| history.has_gap(reason)).await;
         assert!(before.events.iter().all(|it| history.accounts_for(it)), "{harm}: {history:#?}");
     }
     cluster.terminate(0).await;

@@ -26,8 +26,10 @@ async fn start_with_old_records(nodes: usize) -> Cluster {
 async fn wait_for_lag(cluster: &Cluster, node: usize, group: &str, records: u64) -> usize {
     eventually(&format!("all views show a lag of {records} for {group}"), async || {
         let history = cluster.get(node, &format!("/v1/groups/{group}/lag/history")).await?;
-        let sample =
-            history["samples"].as_array()?.last().filter(|it| it["lag_records"] == records)?;
+        let sample = history["samples"]
+            .as_array()?
+            .last()
+            .filter(|sample| sample["lag_records"] == records)?;
         let view = cluster.get(node, &format!("/v1/groups/{group}")).await?;
         let id = cluster.get(node, "/v1/cluster").await?["cluster_id"].as_str()?.to_owned();
         let summary = format!("/v3/clusters/{id}/consumer-groups/{group}/lag-summary");

@@ -119,7 +119,7 @@ async fn a_stopping_node_flushes_its_pending_traces() {
     let request = cluster.client.get(cluster.url(0, "/v1/topics")).header("traceparent", parent);
     assert!(request.send().await.unwrap().status().is_success());
     cluster.terminate(0).await;
-    let names: Vec<Value> = spans(&received).iter().map(|(_, it)| it["name"].clone()).collect();
+    let names: Vec<Value> = spans(&received).iter().map(|(_, span)| span["name"].clone()).collect();
     assert!(names.contains(&json!("GET /v1/topics")), "{names:?}");
 }
 

@@ -41,7 +41,7 @@ async fn put_replaces_the_definition_and_patch_changes_only_its_fields() {
 async fn a_reset_or_a_deletion_forgets_the_progress_and_ends_old_receipts() {
     let (cluster, worker) = start_with_queue(json!({})).await;
     let now = jiff::Timestamp::now().as_millisecond();
-    let records = [0, 1, 2].map(|it| json!({"timestamp": now + it}));
+    let records = [0, 1, 2].map(|delta| json!({"timestamp": now + delta}));
     worker.call("POST topics/t/records", json!({"records": records})).await;
     let old = worker.receive(1).await;
     let offset =

@@ -48,7 +48,7 @@ async fn workers_on_all_nodes_share_one_partition_without_duplicates() {
     for poll in polls {
         records.push(poll.await.unwrap().1["records"][0].take());
     }
-    records.extend(join_all((0..12).map(|it| workers[it % 3].receive(5))).await.concat());
+    records.extend(join_all((0..12).map(|index| workers[index % 3].receive(5))).await.concat());
     records.sort_by_key(|record| record["offset"].as_u64());
     assert_eq!(each(&records, "offset"), (0..63).collect::<Value>());
     for (worker, share) in workers.iter().zip(records.chunks(21)) {

@@ -41,7 +41,8 @@ fn is_text(name: &str) -> bool {
 
 /// Returns the numbers of the lines on which a `Result` or an alias has text as its error.
 fn text_errors(code: &str) -> Vec<usize> {
-    let results = ["Result<", "Result::<"].into_iter().flat_map(|it| code.match_indices(it));
+    let results =
+        ["Result<", "Result::<"].into_iter().flat_map(|pattern| code.match_indices(pattern));
     let results = results.filter(|(index, opening)| {
         let arguments = arguments(&code[index + opening.len()..]).into_iter();
         arguments.filter(|it| !it.starts_with('\'')).nth(1).is_some_and(is_text)

@@ -35,7 +35,9 @@ fn files_from_users_are_read_only_through_one_module() {
     let mut uses = 0;
     for source in sources(&["src", "server", "client/src", "protocol/schema/src"]) {
         let path = source.path.to_str().unwrap();
-        if path.ends_with("tests.rs") || EXEMPT_SOURCES.iter().any(|it| path.starts_with(it.0)) {
+        if path.ends_with("tests.rs")
+            || EXEMPT_SOURCES.iter().any(|exempt| path.starts_with(exempt.0))
+        {
             continue;
         }
         for (line, text) in source.code() {

@@ -84,7 +84,7 @@ async fn a_running_node_forgets_a_discarded_schema_and_skips_its_id() {
     assert_eq!(site.get("/subjects").await, json!([LOST, "kept"]));
     for path in files_in(&site.cluster.nodes[0].data.join("segments")) {
         let bytes = fs::read(&path).unwrap_or_default();
-        if let Some(at) = bytes.windows(LOST.len()).position(|it| it == LOST.as_bytes()) {
+        if let Some(at) = bytes.windows(LOST.len()).position(|window| window == LOST.as_bytes()) {
             let file = fs::File::options().write(true).open(&path).unwrap();
             file.write_all_at(b"X", u64::try_from(at).unwrap()).unwrap();
         }

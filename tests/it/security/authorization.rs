@@ -102,7 +102,7 @@ impl Node {
         for permission in required {
             let name = format!("without{}", suffix(permission));
             let all = ["TOPIC", "GROUP", "CLUSTER", "TRANSACTIONAL_ID"]
-                .map(|it| acl(&name, "ALLOW", "ALL", it, "*"));
+                .map(|resource| acl(&name, "ALLOW", "ALL", resource, "*"));
             // Also deny the two cluster permissions that can substitute for topic permissions.
             let denied = [
                 (&*permission.0, &*permission.1),
@@ -122,7 +122,10 @@ impl Node {
             users.push((name, false));
         }
         let name = format!("only{}", required.iter().map(suffix).collect::<String>());
-        let acls = required.iter().map(|it| acl(&name, "ALLOW", &it.0, &it.1, "*")).collect();
+        let acls = required
+            .iter()
+            .map(|permission| acl(&name, "ALLOW", &permission.0, &permission.1, "*"))
+            .collect();
         self.add_user(&name, acls).await;
         users.push((name, true));
         users
@@ -155,7 +158,8 @@ async fn each_http_route_requires_its_documented_permission() {
         for method in methods.as_object().unwrap().keys().map(|method| method.to_uppercase()) {
             let matches_route = |(requests, _): &(&str, &str)| {
                 let (methods, path) = requests.trim_end_matches('`').split_once(" `").unwrap();
-                let is_below = path.strip_suffix('*').is_some_and(|it| route.starts_with(it));
+                let is_below =
+                    path.strip_suffix('*').is_some_and(|prefix| route.starts_with(prefix));
                 methods.contains(&method) && (path == route || is_below)
             };
             let (_, required) =
@@ -163,7 +167,8 @@ async fn each_http_route_requires_its_documented_permission() {
             // A number is valid as a name, a partition and a broker id.
             let name = rand::random_range(100..1_000_000).to_string();
             let path = route.replace("/v3/clusters/{cluster}", &node.v3);
-            let parts = path.split('/').map(|it| if it.starts_with('{') { &name } else { it });
+            let parts =
+                path.split('/').map(|part| if part.starts_with('{') { &name } else { part });
             let line = format!("{method} {}", parts.collect::<Vec<_>>().join("/"));
             let body = bodies.choose(&mut rand::rng()).unwrap();
             let status = node.send(&anonymous, &line, body).await.status();
@@ -389,7 +394,7 @@ async fn a_share_group_grants_no_access_to_other_topics_or_sessions() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_group_grants_no_access_to_unauthorized_topics() {
     let mut node = Node::start(&[]).await;
-    let all = ["TOPIC", "GROUP"].map(|it| acl("eve", "ALLOW", "ALL", it, "*"));
+    let all = ["TOPIC", "GROUP"].map(|resource| acl("eve", "ALLOW", "ALL", resource, "*"));
     node.add_user("eve", all.to_vec()).await;
     let eve = node.http("eve");
     let empty = Value::Null;
@@ -481,7 +486,7 @@ async fn denials_are_audited_and_no_secret_is_written_anywhere() {
 
     let audit = eventually("the audit file and topic have the same lines", async || {
         let lines =
-            std::fs::read_to_string(&file).ok().filter(|it| it.contains("DELETE /v1/users"))?;
+            std::fs::read_to_string(&file).ok().filter(|text| text.contains("DELETE /v1/users"))?;
         node.cluster.describe("__audit").await?;
         let records = node.cluster.read_all(0, "__audit", 0).await;
         records.iter().map(|(_, line)| line).eq(lines.lines()).then_some(lines)

@@ -159,7 +159,7 @@ async fn the_ca_is_rotated_while_records_are_produced() {
     let id = cluster.get(0, "/v1/cluster").await.unwrap()["cluster_id"].take();
     let new = old.with_file_name("new");
     let files = ClusterFolder::create(&new, serde_json::from_value(id).unwrap()).unwrap();
-    let both = [&old, &new].map(|it| fs::read(it.join("ca.crt")).unwrap()).concat();
+    let both = [&old, &new].map(|dir| fs::read(dir.join("ca.crt")).unwrap()).concat();
     let security = client::Security {
         authority: Some(both.clone()),
         user: Some(admin_credentials(&old)),
@@ -208,7 +208,8 @@ async fn the_ca_is_rotated_while_records_are_produced() {
     cluster.terminate(1).await;
     start_secured_node(&mut cluster, 1, &old, &[]);
     cluster.wait_until_healthy().await;
-    let mut values: Vec<_> = cluster.read_all(0, "t", 0).await.into_iter().map(|it| it.1).collect();
+    let mut values: Vec<_> =
+        cluster.read_all(0, "t", 0).await.into_iter().map(|record| record.1).collect();
     values.dedup();
     assert_eq!(values, (0..count).map(|it: u32| it.to_string()).collect::<Vec<_>>());
 }

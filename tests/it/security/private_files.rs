@@ -46,12 +46,12 @@ fn mode(path: PathBuf) -> u32 {
 /// Lists the files that these classes of users can reach and use.
 fn files_open_to(classes: u32, path: &Path) -> Vec<PathBuf> {
     match fs::metadata(path) {
-        Ok(it) if it.mode() & classes != 0 && it.is_dir() => fs::read_dir(path)
+        Ok(metadata) if metadata.mode() & classes != 0 && metadata.is_dir() => fs::read_dir(path)
             .into_iter()
             .flatten()
             .flat_map(|entry| files_open_to(classes, &entry.unwrap().path()))
             .collect(),
-        Ok(it) if it.mode() & classes != 0 => vec![path.to_owned()],
+        Ok(metadata) if metadata.mode() & classes != 0 => vec![path.to_owned()],
         // Ignore errors, because a running node may delete files during the walk.
         Ok(_) | Err(_) => Vec::new(),
     }

@@ -476,7 +476,7 @@ async fn a_node_certificate_authenticates_only_its_own_node() {
     ClusterFolder::create(&other, Uuid::new_v4()).unwrap().issue_node(NodeId(2), &[]).unwrap();
     handshake(Some(tls(&other, 2)), 2).await.unwrap_err();
     // A node of another cluster is rejected even if both sides trust both CAs.
-    let both = [&path, &other].map(|it| std::fs::read(it.join("ca.crt")).unwrap()).concat();
+    let both = [&path, &other].map(|dir| std::fs::read(dir.join("ca.crt")).unwrap()).concat();
     std::fs::write(other.join("node-2/ca.crt"), &both).unwrap();
     std::fs::write(path.join("node-1/ca.crt"), &both).unwrap();
     cluster.reload_certificates(0, 1).await;

@@ -70,9 +70,9 @@ fn page(name: &str, token: Option<&str>) -> String {
             "<Contents><Key>p/d/{name}</Key><Size>5</Size><LastModified>2020-01-01T00:00:00Z</LastModified></Contents>"
         ),
     };
-    let next = token.map(|it| {
+    let next = token.map(|token| {
         format!(
-            "<IsTruncated>true</IsTruncated><NextContinuationToken>{it}</NextContinuationToken>"
+            "<IsTruncated>true</IsTruncated><NextContinuationToken>{token}</NextContinuationToken>"
         )
     });
     let body = format!("<ListBucketResult>{}{entry}</ListBucketResult>", next.unwrap_or_default());

@@ -293,7 +293,8 @@ async fn a_broker_that_starts_with_a_copy_of_the_location_or_none_does_not_use_i
     let copy = tiered.location.with_extension("copy");
     let cluster_directory = tiered.site.cluster_id().await;
     for file in ["marker", "generation"] {
-        let [from, to] = [&tiered.location, &copy].map(|it| it.join(&cluster_directory).join(file));
+        let [from, to] =
+            [&tiered.location, &copy].map(|root| root.join(&cluster_directory).join(file));
         std::fs::create_dir_all(to.parent().unwrap()).unwrap();
         std::fs::copy(from, to).unwrap();
     }

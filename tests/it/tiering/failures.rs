@@ -167,7 +167,7 @@ async fn a_recovery_keeps_the_objects_that_its_survivor_does_not_know() {
     let site = &tiered.site;
     let apply = format!("recover apply --cluster {id}");
     let plan = eventually("there is a plan", async || {
-        Some(site.run("recover plan").await).filter(|it| it.code == 0)
+        Some(site.run("recover plan").await).filter(|outcome| outcome.code == 0)
     })
     .await;
     let stored = &plan.result["stored"][0];

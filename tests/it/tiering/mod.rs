@@ -82,13 +82,14 @@ async fn start_at(location: &Path, nodes: usize, engine: &'static str) -> Site {
 
 pub fn files_in(directory: &Path) -> BTreeSet<PathBuf> {
     // A sweep may remove a directory during the walk.
-    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path());
+    let entries =
+        std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     entries.flat_map(|path| if path.is_dir() { files_in(&path) } else { [path].into() }).collect()
 }
 
 fn with_extension(directory: &Path, extension: &str) -> Vec<PathBuf> {
     let files = files_in(directory).into_iter();
-    files.filter(|it| it.extension().is_some_and(|it| it == extension)).collect()
+    files.filter(|path| path.extension().is_some_and(|it| it == extension)).collect()
 }
 
 pub fn objects_in(directory: &Path) -> Vec<PathBuf> {

@@ -120,7 +120,7 @@ async fn evicted_jobs_that_cannot_be_read_hold_back_no_other() {
     assert_eq!(tiered.next_job().await["offset"], 2);
     fs::rename(&away, &tiered.location).unwrap();
     let mut later =
-        [tiered.next_job().await, tiered.next_job().await].map(|it| it["offset"].as_u64());
+        [tiered.next_job().await, tiered.next_job().await].map(|job| job["offset"].as_u64());
     later.sort_unstable();
     assert_eq!(later, [Some(0), Some(1)]);
 }

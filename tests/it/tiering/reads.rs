@@ -94,8 +94,11 @@ async fn fetch_one_batch(kafka: &mut Connection, offset: u64) -> String {
     };
     let data = kafka.call(12, &request).await.responses.remove(0).partitions.remove(0);
     let batch = protocol::batch::RecordBatch::stored(data.records.chunks[0].clone()).unwrap();
-    let is_aborted =
-        data.aborted_transactions.iter().flatten().any(|it| it.producer_id == batch.producer_id());
+    let is_aborted = data
+        .aborted_transactions
+        .iter()
+        .flatten()
+        .any(|aborted| aborted.producer_id == batch.producer_id());
     format!("{offset}: {is_aborted} {:08x}", crc32c::crc32c(batch.bytes()))
 }
 
@@ -155,7 +158,7 @@ async fn a_new_replica_copies_only_the_local_records_and_serves_all() {
     site.call("POST /v1/moves", json!({"version": 1, "partitions": [moved]})).await;
     let view = eventually("the partition has moved", async || {
         Some(site.get("/v1/topics/t").await["partitions"][0].take())
-            .filter(|it| it["leader"] == other)
+            .filter(|partition| partition["leader"] == other)
     })
     .await;
     assert!(view["size_bytes"].as_u64() < Some(300_000), "{view}");

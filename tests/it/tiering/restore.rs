@@ -286,7 +286,8 @@ async fn topics_that_were_tiered_or_created_again_after_the_backup_come_from_the
     assert_eq!(target.offsets_of_t().await, [0, 1, 2]);
     assert_eq!(target.partition("again", 0).await.records[0]["value"], "new");
     let group = target.get("/v1/groups/g/offsets").await;
-    let offsets = group["offsets"].as_array().unwrap().iter().map(|it| it["offset"].clone());
+    let offsets =
+        group["offsets"].as_array().unwrap().iter().map(|commit| commit["offset"].clone());
     assert_eq!(offsets.collect::<Vec<_>>(), [0, 1], "{group}");
 }
 

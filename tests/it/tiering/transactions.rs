@@ -20,7 +20,7 @@ async fn assert_committed(site: &Site, committed: &[(u64, &str)]) {
     let mut session = connect(site).await;
     for from in 0..=committed.last().unwrap().0 {
         let expected: Vec<&str> =
-            committed.iter().filter(|it| it.0 >= from).map(|it| it.1).collect();
+            committed.iter().filter(|record| record.0 >= from).map(|record| record.1).collect();
         for bytes_max in [1 << 20, 300, 1] {
             let mut values = session.read_from("t", from.cast_signed(), COMMITTED, bytes_max).await;
             values.retain(|value| value.len() < 100);
@@ -53,7 +53,7 @@ async fn consumers_get_every_committed_record_of_packs_and_their_objects(engine:
     site.run_ok("queue create q -t t").await;
     let mut session = connect(site).await;
     eventually("the log is repacked", async || {
-        session.read("t", UNCOMMITTED).await.iter().all(|it| it != "aborted").then_some(())
+        session.read("t", UNCOMMITTED).await.iter().all(|value| value != "aborted").then_some(())
     })
     .await;
     // Without the queue, the packs stay as they are.

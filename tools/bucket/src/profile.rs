@@ -61,7 +61,7 @@ impl Profile {
         let services = values.get("services").and_then(|it| config.get(&format!("services {it}")));
         let nested = services.and_then(|services| services.get("s3")).or(values.get("s3")).cloned();
         let nested =
-            nested.iter().flat_map(|text| text.lines()).filter_map(|it| it.split_once('='));
+            nested.iter().flat_map(|text| text.lines()).filter_map(|line| line.split_once('='));
         values.extend(nested.map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned())));
         Ok(Self { name: name.to_owned(), values })
     }

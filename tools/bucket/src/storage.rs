@@ -83,7 +83,7 @@ impl Storage {
     pub fn open(location: &str, create: bool, begin_wait: BeginWait) -> Result<Self, Error> {
         let name = location.to_owned();
         let bucket_and_prefix =
-            name.strip_prefix("s3://").map(|it| it.split_once('/').unwrap_or((it, "")));
+            name.strip_prefix("s3://").map(|rest| rest.split_once('/').unwrap_or((rest, "")));
         let mut encoded = None;
         let mut root = None;
         let store: Arc<dyn ObjectStore> =
@@ -157,7 +157,10 @@ impl Storage {
         };
         let directory = root.join(top);
         let created = spawn_blocking(move || modes::create_top_level(&directory)).await;
-        created.map_err(io::Error::other).flatten().map_err(|it| Error::file(&root.join(top), &it))
+        created
+            .map_err(io::Error::other)
+            .flatten()
+            .map_err(|error| Error::file(&root.join(top), &error))
     }
 
     /// Writes a file atomically.

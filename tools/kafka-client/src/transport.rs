@@ -186,7 +186,7 @@ mod tests {
         let silent = silent.listen(0).unwrap();
         let _queued = TcpStream::connect(silent.local_addr().unwrap()).await.unwrap();
         let broker = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let addresses = [&silent, &broker].map(|it| it.local_addr().unwrap());
+        let addresses = [&silent, &broker].map(|listener| listener.local_addr().unwrap());
         let socket = connect_to_any(addresses.to_vec(), CONNECT_TIMEOUT_MAX).await.unwrap();
         assert_eq!(socket.peer_addr().unwrap(), addresses[1]);
     }

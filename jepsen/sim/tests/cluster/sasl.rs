@@ -55,7 +55,8 @@ impl SaslNetwork {
         sasl_start(stream, mechanism).await?;
         let first = format!("n={},r={}", self.name, Uuid::new_v4());
         let challenge = authenticate(stream, format!("n,,{first}")).await?;
-        let field = |name| challenge.split(',').find_map(|it| it.strip_prefix(name)).unwrap();
+        let field =
+            |name| challenge.split(',').find_map(|attribute| attribute.strip_prefix(name)).unwrap();
         let salt_password = || {
             let mut salted = vec![0; hash.digest_algorithm().output_len()];
             let salt = BASE64_STANDARD.decode(field("s=")).unwrap();

@@ -51,8 +51,12 @@ impl Register {
         let base = self.previous(offset);
         match condition {
             Condition::Version(version) => base == Some(version),
-            Condition::Present => self.has_value(base) || self.may_hide(base, seen, |it| it),
-            Condition::Absent => !self.has_value(base) || self.may_hide(base, seen, |it| !it),
+            Condition::Present => {
+                self.has_value(base) || self.may_hide(base, seen, |has_value| has_value)
+            }
+            Condition::Absent => {
+                !self.has_value(base) || self.may_hide(base, seen, |has_value| !has_value)
+            }
         }
     }
 
@@ -63,8 +67,12 @@ impl Register {
             Condition::Version(version) => {
                 base != Some(version) || self.may_change(base, ended, |_| true)
             }
-            Condition::Present => !self.has_value(base) || self.may_change(base, ended, |it| !it),
-            Condition::Absent => self.has_value(base) || self.may_change(base, ended, |it| it),
+            Condition::Present => {
+                !self.has_value(base) || self.may_change(base, ended, |has_value| !has_value)
+            }
+            Condition::Absent => {
+                self.has_value(base) || self.may_change(base, ended, |has_value| has_value)
+            }
         }
     }
 

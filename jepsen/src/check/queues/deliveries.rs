@@ -77,9 +77,10 @@ impl Checker<'_> {
             if record.may_be_redriven_at(later.ended) {
                 continue;
             }
-            let conflicts = |it: &&Received<'_>| {
-                (it.delivery.count == count && !may_repeat(record, it.delivery, later.delivery))
-                    || (it.ended < later.began && it.delivery.count > count)
+            let conflicts = |other: &&Received<'_>| {
+                (other.delivery.count == count
+                    && !may_repeat(record, other.delivery, later.delivery))
+                    || (other.ended < later.began && other.delivery.count > count)
             };
             if let Some(earlier) = record.received.iter().take(index).find(conflicts) {
                 let what = format!("{at} had delivery {} and then {count}", earlier.delivery.count);
@@ -101,8 +102,11 @@ impl Checker<'_> {
                 if !record.uncounted.contains(released) {
                     continue;
                 }
-                let others =
-                    record.received.iter().map(|it| it.delivery).filter(|it| *it != released);
+                let others = record
+                    .received
+                    .iter()
+                    .map(|it| it.delivery)
+                    .filter(|delivery| *delivery != released);
                 match others.map(|it| it.count).filter(|count| *count >= released.count).min() {
                     Some(count) if count == released.count => return,
                     Some(_) => raised.push(Some(event)),
@@ -119,12 +123,15 @@ impl Checker<'_> {
     /// A confirmed extension excludes all later deliveries, until its worker requests the release.
     fn check_locks(&mut self, at: Position, record: &Record<'_>) {
         for (extended, held) in record.confirmations(Action::Extend) {
-            let release = record.requests(Action::Release).into_iter().find(|(_, it)| *it == held);
-            let intrudes = |it: &&Received<'_>| {
+            let release = record
+                .requests(Action::Release)
+                .into_iter()
+                .find(|(_, delivery)| *delivery == held);
+            let intrudes = |other: &&Received<'_>| {
                 let is_later =
-                    it.delivery.count > held.count && !record.may_be_redriven_at(extended);
-                (it.began > extended || is_later)
-                    && release.is_none_or(|(released, _)| it.ended < released)
+                    other.delivery.count > held.count && !record.may_be_redriven_at(extended);
+                (other.began > extended || is_later)
+                    && release.is_none_or(|(released, _)| other.ended < released)
             };
             if let Some(other) = record.received.iter().find(intrudes) {
                 let what = format!("{at} was delivered while delivery {} held it", held.count);

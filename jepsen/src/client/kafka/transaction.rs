@@ -205,7 +205,8 @@ impl TransactionClient {
         };
         let route = Route::TransactionCoordinator;
         let version = INIT_PRODUCER_ID_VERSION;
-        let response = self.call(route, version, &request, |it| Some(it.error_code)).await?;
+        let response =
+            self.call(route, version, &request, |response| Some(response.error_code)).await?;
         let producer_id = response.producer_id;
         let epoch = response.producer_epoch;
         Ok(Session { transactional_id, producer_id, epoch, is_v2, sequences: BTreeMap::new() })
@@ -220,8 +221,15 @@ impl TransactionClient {
             topics: vec![add_partitions_to_txn::Topic { name, partitions: vec![partition] }],
             ..Default::default()
         };
-        let call = self.call(Route::TransactionCoordinator, V1_VERSION, &request, |it| {
-            Some(it.results_by_topic.first()?.results_by_partition.first()?.partition_error_code)
+        let call = self.call(Route::TransactionCoordinator, V1_VERSION, &request, |response| {
+            Some(
+                response
+                    .results_by_topic
+                    .first()?
+                    .results_by_partition
+                    .first()?
+                    .partition_error_code,
+            )
         });
         call.await.map(drop)
     }
@@ -254,8 +262,8 @@ impl TransactionClient {
             topic_data: vec![topic],
         };
         let version = V2_PRODUCE_VERSION - i16::from(!session.is_v2);
-        let call = self.call(Route::Leader(record.partition), version, &request, |it| {
-            Some(it.responses.first()?.partition_responses.first()?.error_code)
+        let call = self.call(Route::Leader(record.partition), version, &request, |response| {
+            Some(response.responses.first()?.partition_responses.first()?.error_code)
         });
         call.await.map(drop)
     }
@@ -277,7 +285,7 @@ impl TransactionClient {
                 group_id: group_id.clone(),
             };
             let route = Route::TransactionCoordinator;
-            self.call(route, V1_VERSION, &request, |it| Some(it.error_code)).await?;
+            self.call(route, V1_VERSION, &request, |response| Some(response.error_code)).await?;
         }
         let (name, partition_index) = self.locate(input);
         let partitions = vec![txn_offset_commit::Partition {
@@ -293,8 +301,8 @@ impl TransactionClient {
             topics: vec![txn_offset_commit::Topic { name, partitions }],
             ..Default::default()
         };
-        let call = self.call(Route::GroupCoordinator, session.version(), &request, |it| {
-            Some(it.topics.first()?.partitions.first()?.error_code)
+        let call = self.call(Route::GroupCoordinator, session.version(), &request, |response| {
+            Some(response.topics.first()?.partitions.first()?.error_code)
         });
         call.await.map(drop)
     }
@@ -303,7 +311,8 @@ impl TransactionClient {
     pub async fn end(&mut self, session: &mut Session, decision: Decision) -> Result<(), Failure> {
         let route = Route::TransactionCoordinator;
         let request = session.end_request(decision);
-        let response = self.call(route, session.version(), &request, |it| Some(it.error_code));
+        let response =
+            self.call(route, session.version(), &request, |response| Some(response.error_code));
         let response = response.await?;
         if session.is_v2 {
             session.producer_id = response.producer_id;
@@ -330,13 +339,12 @@ impl TransactionClient {
             require_stable: true,
             ..Default::default()
         };
-        let call =
-            self.call(Route::GroupCoordinator, OFFSET_FETCH_VERSION, &request, |it| {
-                match it.error_code {
-                    0 => Some(it.topics.first()?.partitions.first()?.error_code),
-                    error => Some(error),
-                }
-            });
+        let call = self.call(Route::GroupCoordinator, OFFSET_FETCH_VERSION, &request, |response| {
+            match response.error_code {
+                0 => Some(response.topics.first()?.partitions.first()?.error_code),
+                error => Some(error),
+            }
+        });
         let response = call.await?;
         let row = response.topics.first().and_then(|topic| topic.partitions.first());
         Ok(row.and_then(|row| u64::try_from(row.committed_offset).ok()).unwrap_or(0))
@@ -363,8 +371,8 @@ impl TransactionClient {
         }];
         let topics = vec![fetch::Topic { topic, partitions, ..Default::default() }];
         let request = fetch::Request { isolation_level: 1, topics, ..Default::default() };
-        let call = self.call(Route::Leader(key), FETCH_VERSION, &request, |it| {
-            Some(it.responses.first()?.partitions.first()?.error_code)
+        let call = self.call(Route::Leader(key), FETCH_VERSION, &request, |response| {
+            Some(response.responses.first()?.partitions.first()?.error_code)
         });
         let data = call.await?.responses.pop().and_then(|mut topic| topic.partitions.pop());
         let data = data.ok_or_else(|| Failure::Fail("the response has no partition".to_owned()))?;

@@ -43,7 +43,8 @@ impl Placement {
             partitions.extend(views.map(|it| ((topic.to_owned(), it.partition), it.replicas)));
         }
         let Moves { moves } = cluster.admin.get(node, "/v1/moves").await?;
-        let moves = moves.into_iter().map(|it| (it.name, [it.from, it.to])).collect();
+        let moves =
+            moves.into_iter().map(|moving| (moving.name, [moving.from, moving.to])).collect();
         Ok(Self { partitions, moves })
     }
 

@@ -69,7 +69,7 @@ impl<'a> Reader<'a> {
             Type::Union(variants) => self.choose(variants, "union").and_then(|id| self.branch(*id)),
             Type::Record(record) => self.record(&record.fields),
             Type::Enum(symbols) => {
-                self.choose(symbols, "enum").and_then(|it| self.output.value(it))
+                self.choose(symbols, "enum").and_then(|symbol| self.output.value(symbol))
             }
             Type::Decimal { size, scale, .. } => {
                 self.bytes(*size).and_then(|unscaled| self.output.decimal(unscaled, *scale))

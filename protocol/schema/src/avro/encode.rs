@@ -126,7 +126,7 @@ impl Writer<'_> {
                 Some(value) => self.value(field.id, value, depth + 1),
                 None => self.default(field, depth + 1),
             };
-            fit = fit.max(written.map_err(|it| it.in_field(&field.name))?);
+            fit = fit.max(written.map_err(|rejection| rejection.in_field(&field.name))?);
         }
         Ok(fit)
     }
@@ -150,7 +150,7 @@ impl Writer<'_> {
 
     fn array(&mut self, id: TypeId, items: &[Json<'_>], depth: usize) -> Result<Fit, Rejection> {
         self.block(items, |writer, index, item| {
-            writer.value(id, item, depth + 1).map_err(|it| it.in_element(index))
+            writer.value(id, item, depth + 1).map_err(|rejection| rejection.in_element(index))
         })
     }
 
@@ -159,7 +159,7 @@ impl Writer<'_> {
             writer.budget.scan(key.len())?;
             writer.payload.count(key.len());
             writer.payload.bytes(key.as_bytes());
-            writer.value(id, value, depth + 1).map_err(|it| it.in_field(key))
+            writer.value(id, value, depth + 1).map_err(|rejection| rejection.in_field(key))
         })
     }
 
@@ -200,7 +200,7 @@ impl Writer<'_> {
             let written = match (self.value(id, value, depth), tag) {
                 (written, None) => written,
                 (written, Some(tag)) => {
-                    written.map(|_| Fit::Converted).map_err(|it| it.in_field(tag))
+                    written.map(|_| Fit::Converted).map_err(|rejection| rejection.in_field(tag))
                 }
             };
             match written {

@@ -48,7 +48,7 @@ impl Resolver {
     /// The JSON parser has limited the depth.
     fn extract(&mut self, schema: &mut Value, enclosing: &str) -> Result<(), Error> {
         let Some(attributes) = schema.as_object_mut().filter(|it| is_definition(it)) else {
-            return nested(schema).into_iter().try_for_each(|it| self.extract(it, enclosing));
+            return nested(schema).into_iter().try_for_each(|child| self.extract(child, enclosing));
         };
         let name = declared(attributes, enclosing)?;
         attributes.remove("name");
@@ -56,7 +56,7 @@ impl Resolver {
         if self.known.len() >= DEFINITIONS_MAX {
             return Err(Error::too_many_definitions());
         }
-        nested(schema).into_iter().try_for_each(|it| self.extract(it, split(&name).0))?;
+        nested(schema).into_iter().try_for_each(|child| self.extract(child, split(&name).0))?;
         let Value::Object(attributes) = std::mem::replace(schema, format!(".{name}").into()) else {
             unreachable!("a definition is an object");
         };
@@ -83,12 +83,12 @@ impl Resolver {
         let name = written.filter(is_name).and_then(|written| {
             [qualify(written, namespace), written.to_owned()]
                 .into_iter()
-                .find(|it| self.known.contains(it))
+                .find(|candidate| self.known.contains(candidate))
         });
         let Some(name) = name else {
             return nested(schema)
                 .into_iter()
-                .try_for_each(|it| self.place(it, namespace, depth + 1));
+                .try_for_each(|child| self.place(child, namespace, depth + 1));
         };
         let (own_namespace, simple_name) = split(&name);
         let Some(mut attributes) = self.unplaced.remove(&name) else {
@@ -101,7 +101,7 @@ impl Resolver {
             attributes.insert("namespace".to_owned(), own_namespace.into());
         }
         *schema = attributes.into();
-        nested(schema).into_iter().try_for_each(|it| self.place(it, own_namespace, depth + 1))
+        nested(schema).into_iter().try_for_each(|child| self.place(child, own_namespace, depth + 1))
     }
 }
 
@@ -120,7 +120,11 @@ fn nested(schema: &mut Value) -> Vec<&mut Value> {
     let key = match attributes.get("type").map(Value::as_str) {
         Some(Some("record" | "error")) => {
             let fields = attributes.get_mut("fields").and_then(Value::as_array_mut);
-            return fields.into_iter().flatten().filter_map(|it| it.get_mut("type")).collect();
+            return fields
+                .into_iter()
+                .flatten()
+                .filter_map(|field| field.get_mut("type"))
+                .collect();
         }
         Some(Some("array")) => "items",
         Some(Some("map")) => "values",

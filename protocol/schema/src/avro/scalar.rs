@@ -54,7 +54,7 @@ pub(super) fn cost(kind: &Type, json: &Json<'_>) -> usize {
     if let Type::Enum(symbols) = kind {
         input + symbols.len()
     } else if let Type::Decimal { size, scale, .. } = kind {
-        let zeros = json.text().and_then(Digits::parse).map_or(0, |it| it.padding(*scale));
+        let zeros = json.text().and_then(Digits::parse).map_or(0, |digits| digits.padding(*scale));
         (input + zeros).saturating_add(size.unwrap_or(0))
     } else {
         input
@@ -79,12 +79,14 @@ pub(super) fn write(
         Type::Int => whole::<i32>(payload, json),
         Type::Long => whole::<i64>(payload, json),
         Type::Float => {
-            let (value, fit) = float(json).or_else(|it| lenient(json, notation).ok_or(it))?;
+            let (value, fit) =
+                float(json).or_else(|rejection| lenient(json, notation).ok_or(rejection))?;
             payload.bytes(&value.to_le_bytes());
             Ok(fit)
         }
         Type::Double => {
-            let (value, fit) = double(json).or_else(|it| lenient(json, notation).ok_or(it))?;
+            let (value, fit) =
+                double(json).or_else(|rejection| lenient(json, notation).ok_or(rejection))?;
             payload.bytes(&value.to_le_bytes());
             Ok(fit)
         }
@@ -226,7 +228,7 @@ fn duration(payload: &mut Payload, json: &Json<'_>) -> Result<Fit, Rejection> {
             Some(other) => Err(Rejection::expected("a number", other)),
             None => Err(Rejection::new("the field is missing")),
         };
-        let (count, fit) = read.map_err(|it| it.in_field(unit))?;
+        let (count, fit) = read.map_err(|rejection| rejection.in_field(unit))?;
         payload.bytes(&count.to_le_bytes());
         worst = worst.max(fit);
     }

@@ -34,7 +34,7 @@ impl Decimal {
             // value.
             let zeros = digits.exponent.min(i64::try_from(DECIMAL_SCALE_MAX).unwrap_or(i64::MAX));
             decimal = Self::from_digits(&digits, digits.scale)
-                .filter(|it| it.scale != 0 || it.unscaled.len() <= DECIMAL_BYTES_MAX)
+                .filter(|decimal| decimal.scale != 0 || decimal.unscaled.len() <= DECIMAL_BYTES_MAX)
                 .or_else(|| Self::from_digits(&digits, -zeros));
         }
         let decimal = decimal.filter(|it| i32::try_from(it.scale).is_ok());
@@ -77,8 +77,8 @@ impl Decimal {
             return Ok(None);
         };
         Ok(Some(Self {
-            unscaled: unscaled.base64().map_err(|it| it.in_field("unscaled"))?,
-            scale: integer(scale).map_err(|it| it.in_field("scale"))?.0,
+            unscaled: unscaled.base64().map_err(|rejection| rejection.in_field("unscaled"))?,
+            scale: integer(scale).map_err(|rejection| rejection.in_field("scale"))?.0,
         }))
     }
 }

@@ -151,7 +151,9 @@ impl<'a> Splitter<'a> {
         self.take(1);
         let mut items = Vec::new();
         while self.peek() != Some(b']') {
-            items.push(self.value(depth + 1).map_err(|it| it.in_element(items.len()))?);
+            items.push(
+                self.value(depth + 1).map_err(|rejection| rejection.in_element(items.len()))?,
+            );
         }
         self.take(1);
         Ok(Json::Array(items))
@@ -163,7 +165,7 @@ impl<'a> Splitter<'a> {
         let mut members = Vec::new();
         while self.peek() != Some(b'}') {
             let name = self.string()?;
-            let value = self.value(depth + 1).map_err(|it| it.in_field(&name))?;
+            let value = self.value(depth + 1).map_err(|rejection| rejection.in_field(&name))?;
             members.push((name, value));
         }
         self.take(1);

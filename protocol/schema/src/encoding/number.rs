@@ -75,8 +75,9 @@ impl Digits {
     }
 
     fn has_magnitude_of(&self, text: &str) -> bool {
-        Self::parse(text)
-            .is_some_and(|it| it.significant == self.significant && it.exponent == self.exponent)
+        Self::parse(text).is_some_and(|other| {
+            other.significant == self.significant && other.exponent == self.exponent
+        })
     }
 }
 

@@ -113,7 +113,8 @@ fn expanded_length(pattern: &str) -> usize {
             '{' => {
                 let is_other = |char: char| !char.is_ascii_digit() && char != ',';
                 let bounds = chars.as_str().split(is_other).next().unwrap_or_default();
-                let count = bounds.split(',').filter_map(|it| it.parse().ok()).max().unwrap_or(1);
+                let count =
+                    bounds.split(',').filter_map(|bound| bound.parse().ok()).max().unwrap_or(1);
                 last_item = last_item.saturating_mul(count);
                 total = total.saturating_add(last_item);
             }

@@ -103,7 +103,7 @@ pub(crate) fn implied_imports(file: &FileDescriptorProto) -> BTreeMap<String, &'
     }
     let names = fields.into_iter().flat_map(|field| [field.type_name(), field.extendee()]);
     let implied = names.map(|name| name.trim_start_matches('.')).filter_map(|name| {
-        let (package, simple) = name.rsplit_once('.').filter(|it| it.0 != file.package())?;
+        let (package, simple) = name.rsplit_once('.').filter(|parts| parts.0 != file.package())?;
         Some((name.to_owned(), path_of(package, simple)?))
     });
     implied.collect()
@@ -125,7 +125,9 @@ fn path_of(package: &str, name: &str) -> Option<&'static str> {
             let directory = package.replace('.', "/");
             let heads = [format!("message {name} "), format!("enum {name} ")];
             let mut files = COMMON_TYPES.iter().filter(|(path, _)| path.starts_with(&directory));
-            files.find(|(_, text)| heads.iter().any(|head| text.contains(head))).map(|it| it.0)
+            files
+                .find(|(_, text)| heads.iter().any(|head| text.contains(head)))
+                .map(|(path, _)| *path)
         }
         _ => None,
     }

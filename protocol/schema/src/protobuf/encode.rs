@@ -69,7 +69,8 @@ impl<'a> Writer<'a> {
     ) -> Result<Payload, Rejection> {
         let mut payload = Payload::default();
         for (field, (name, value)) in self.assign(message, members)?.into_values() {
-            self.field(&mut payload, &field, value).map_err(|it| it.in_field(name))?;
+            self.field(&mut payload, &field, value)
+                .map_err(|rejection| rejection.in_field(name))?;
         }
         Ok(payload)
     }
@@ -112,7 +113,7 @@ impl<'a> Writer<'a> {
         url: &Json<'_>,
         json: &Json<'_>,
     ) -> Result<Payload, Rejection> {
-        let url = url.string().map_err(|it| it.in_field("@type"))?;
+        let url = url.string().map_err(|rejection| rejection.in_field("@type"))?;
         let name = url.rsplit('/').next().unwrap_or_default();
         let members = json.object()?;
         let value = json.get("value").filter(|_| members.len() == 2);
@@ -122,7 +123,7 @@ impl<'a> Writer<'a> {
             )
             .in_field("@type")),
             (Some(message), Some(value)) if Form::of(&message, self.dialect) != Form::Fields => {
-                self.message(&message, value).map_err(|it| it.in_field("value"))
+                self.message(&message, value).map_err(|rejection| rejection.in_field("value"))
             }
             (Some(message), _) => {
                 self.nested()?.fields(&message, members.iter().filter(|(name, _)| name != "@type"))
@@ -182,7 +183,7 @@ impl<'a> Writer<'a> {
             } else {
                 self.tagged(payload, field, item)
             };
-            written.map_err(|it| it.in_element(index))?;
+            written.map_err(|rejection| rejection.in_element(index))?;
         }
         if !packed.0.is_empty() {
             delimited(payload, field.number(), &packed.0);
@@ -206,12 +207,14 @@ impl<'a> Writer<'a> {
                 _ => Json::String(name.as_ref().into()),
             };
             let mut entry = Payload::default();
-            self.tagged(&mut entry, &keys, &key).map_err(|it| it.in_field(name))?;
+            self.tagged(&mut entry, &keys, &key).map_err(|rejection| rejection.in_field(name))?;
             // Compare the encoded keys, because different names can spell the same number.
             if !seen.insert(entry.0.clone()) {
                 return Err(Rejection::new("the key appears twice").in_field(name));
             }
-            self.nested()?.tagged(&mut entry, &values, value).map_err(|it| it.in_field(name))?;
+            self.nested()?
+                .tagged(&mut entry, &values, value)
+                .map_err(|rejection| rejection.in_field(name))?;
             delimited(payload, field.number(), &entry.0);
         }
         Ok(())
@@ -271,13 +274,13 @@ fn scalar(
     let rounds = dialect == Dialect::Standard;
     match field.kind() {
         Kind::Double => {
-            let (value, _) =
-                double(json).or_else(|it| rounded(json).filter(|_| rounds).ok_or(it))?;
+            let (value, _) = double(json)
+                .or_else(|rejection| rounded(json).filter(|_| rounds).ok_or(rejection))?;
             payload.bytes(&value.to_le_bytes());
         }
         Kind::Float => {
-            let (value, _) =
-                float(json).or_else(|it| rounded(json).filter(|_| rounds).ok_or(it))?;
+            let (value, _) = float(json)
+                .or_else(|rejection| rounded(json).filter(|_| rounds).ok_or(rejection))?;
             payload.bytes(&value.to_le_bytes());
         }
         Kind::Int32 => payload.varint(i64::from(integer::<i32>(json)?.0).cast_unsigned()),

@@ -54,7 +54,7 @@ impl ScriptedFollower {
     }
 
     fn classes(&self) -> Vec<ConnectionClass> {
-        self.received.lock().unwrap().iter().map(|it| it.route.class).collect()
+        self.received.lock().unwrap().iter().map(|request| request.route.class).collect()
     }
 
     fn count(&self) -> usize {

@@ -87,7 +87,7 @@ impl Logins {
         let checking = unqueued(move || (verifier.verify(mechanism, &password), permit));
         // The permit is held until a failure is counted.
         let (is_valid, _permit) =
-            checking.await.map_or((false, None), |(it, permit)| (it, Some(permit)));
+            checking.await.map_or((false, None), |(is_valid, permit)| (is_valid, Some(permit)));
         match (user, stored) {
             (Some(user), Some((_, verifier))) if is_valid => {
                 let mut cache = self.cache.lock();

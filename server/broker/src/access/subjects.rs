@@ -25,7 +25,8 @@ impl Principal {
         id: SchemaId,
     ) -> Result<&'a Version, RegistryError> {
         let schema = catalog.schema(id).ok_or_else(|| RegistryError::schema_not_found(id))?;
-        let readable = catalog.versions_of(schema.id).find(|it| self.sees_subject(&it.subject));
+        let readable =
+            catalog.versions_of(schema.id).find(|version| self.sees_subject(&version.subject));
         let denied =
             || self.denied(Operation::Describe, &format!("a topic whose subject has schema {id}"));
         Ok(readable.ok_or_else(denied)?)

@@ -53,7 +53,8 @@ impl Cluster {
     pub async fn certificates(&self) -> Vec<BrokerCertificates> {
         let Some(tls) = self.tls.get() else { return Vec::new() };
         let peers = self.peer_certificates(REPORT_TIMEOUT, |broker| self.is_alive(broker)).await;
-        let mut all: Vec<_> = peers.into_iter().chain([tls.report()]).map(|it| it.status).collect();
+        let mut all: Vec<_> =
+            peers.into_iter().chain([tls.report()]).map(|report| report.status).collect();
         all.sort_by_key(|status| status.broker);
         all
     }
@@ -83,7 +84,8 @@ impl Cluster {
         } else {
             TlsFileProblems::default()
         };
-        let describe = |it| format!("broker {broker} would restart with faulty TLS files: {it}");
+        let describe =
+            |problem| format!("broker {broker} would restart with faulty TLS files: {problem}");
         problems.into_iter().map(describe).collect()
     }
 

@@ -53,7 +53,8 @@ enum Step {
 }
 
 fn next_step(brokers: &[(NodeId, Presence)]) -> Step {
-    let with = |wanted| brokers.iter().filter(move |it| it.1 == wanted).map(|it| it.0);
+    let with =
+        |wanted| brokers.iter().filter(move |(_, state)| *state == wanted).map(|(id, _)| *id);
     let absent: Vec<NodeId> = with(Presence::Absent).collect();
     match with(Presence::Older).next() {
         Some(older) => Step::StopFor(older),

@@ -58,8 +58,10 @@ impl Cluster {
         let _permit = timeout_at(deadline, self.membership.confirmation_lock.acquire())
             .await
             .map_err(|_elapsed| not_ready("other requests are waiting for the controller"))?;
-        let current = self.current_image(deadline).await.map_err(|it| not_ready(&it.message))?;
-        let shape = |image: &Image| image.topic(name).ok().map(|it| (it.id, it.partition_count()));
+        let current =
+            self.current_image(deadline).await.map_err(|error| not_ready(&error.message))?;
+        let shape =
+            |image: &Image| image.topic(name).ok().map(|topic| (topic.id, topic.partition_count()));
         if is_still_missing(shape(seen), shape(&current)) {
             Ok(())
         } else {

@@ -116,7 +116,8 @@ impl Cluster {
         if !self.startup.initial_members.is_empty() && self.router.peers().cluster().is_nil() {
             let node = self.router.node();
             let rejects = |peer: &NodeId| {
-                node.rejection(*peer).is_some_and(|it| it.code == RejectionCode::NotAdmitted)
+                node.rejection(*peer)
+                    .is_some_and(|rejection| rejection.code == RejectionCode::NotAdmitted)
             };
             let dialled = self.startup.initial_members.iter().copied().find(rejects);
             let mismatch = node.disk_mismatch().filter(|_| !planted!(ReuseWipedId));

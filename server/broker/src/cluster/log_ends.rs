@@ -82,7 +82,9 @@ impl Cluster {
         // Report a log start after the missing records, because a recovery keeps only the records
         // in this replica's log or in the tier.
         let missing = group.missing_records().filter(|_| {
-            self.replicas.local_replica(group.id()).is_none_or(|it| it.tier().evicted().is_none())
+            self.replicas
+                .local_replica(group.id())
+                .is_none_or(|replica| replica.tier().evicted().is_none())
         });
         ReplicaEnd {
             group: group.id(),

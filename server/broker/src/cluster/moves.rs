@@ -75,7 +75,7 @@ impl Cluster {
         deadline: Instant,
     ) -> bool {
         let image = self.current_image(deadline).await;
-        image.is_ok_and(|image| image.move_of(group).is_some_and(|it| it.since == since))
+        image.is_ok_and(|image| image.move_of(group).is_some_and(|pending| pending.since == since))
     }
 
     /// Records that the move that began at revision `since` is complete.

@@ -38,7 +38,8 @@ impl Survey {
 
     /// Returns whether `broker` responded to this node or to any other broker.
     pub(super) fn is_running(&self, broker: NodeId) -> bool {
-        self.0.contains_key(&broker) || self.0.values().any(|it| it.reached.contains(&broker))
+        self.0.contains_key(&broker)
+            || self.0.values().any(|report| report.reached.contains(&broker))
     }
 
     /// Returns whether `from` is known to be unable to reach `to`.

@@ -117,7 +117,8 @@ impl QueueChange {
 fn check_subscription(image: &Image, queue: &Queue, topic: Uuid) -> Result<(), Error> {
     let (name, _) = image.topic_of(topic).ok_or_else(topic_gone)?;
     check_limit(&format!("topics in queue {}", queue.name), queue.topics.len(), QUEUE_TOPICS_MAX)?;
-    let all = || image.queues().map(Arc::as_ref).filter(|it| it.id != queue.id).chain([queue]);
+    let all =
+        || image.queues().map(Arc::as_ref).filter(|other| other.id != queue.id).chain([queue]);
     let readers = all().filter(|it| it.topics.contains_key(&topic)).count();
     check_limit(&format!("queues on topic {name}"), readers, QUEUES_PER_TOPIC_MAX)?;
     let topics = all().flat_map(|it| it.topics.keys()).filter_map(|id| image.topic_of(*id));

@@ -125,7 +125,7 @@ fn failures(image: &Image, brokers: &[NodeId], racks: &[String]) -> Result<Vec<F
 /// Returns the health warning for groups that could be spread over more racks.
 pub(super) fn spread_warning(image: &Image, metadata_voters: &[NodeId]) -> Option<String> {
     let (coordinators, partitions): (Vec<_>, Vec<_>) =
-        racks::narrow_groups(image).partition(|it| image.is_coordinator(it.group));
+        racks::narrow_groups(image).partition(|placement| image.is_coordinator(placement.group));
     let mut subjects = Vec::new();
     if !partitions.is_empty() {
         subjects.push(pluralize(partitions.len(), "partition", "partitions"));

@@ -164,7 +164,7 @@ impl BrokerReports<'_> {
         };
         // Once a majority of a move's target has caught up, the group may switch to it at any time.
         let target = self.image.move_of(group).map(|pending| &pending.target).filter(|target| {
-            let in_sync = self.status.leader(group).map_or(&[][..], |(_, it)| &it.in_sync);
+            let in_sync = self.status.leader(group).map_or(&[][..], |(_, status)| &status.in_sync);
             let caught_up = target.iter().filter(|node| in_sync.contains(node)).count();
             **target != [self.stopped] && caught_up > target.len() / 2
         });

@@ -73,7 +73,9 @@ impl Cluster {
         let mut lost = Vec::new();
         if let Some(diagnoses) = self.diagnoses() {
             for (group, reason) in &mut broken {
-                reason.extend(diagnoses.of_damage(*group).map(|it| format!("; {}", it.reason)));
+                reason.extend(
+                    diagnoses.of_damage(*group).map(|advice| format!("; {}", advice.reason)),
+                );
             }
             let explain = |group: &Group| Some((group.id(), diagnoses.of_loss(group)?.reason));
             lost.extend(requested.iter().filter_map(explain));

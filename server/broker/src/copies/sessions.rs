@@ -65,8 +65,9 @@ impl Sessions {
             let evictable =
                 self.by_id.iter().min_by_key(|(id, it)| (in_use.contains(id), it.last_heartbeat));
             match evictable {
-                Some((id, it))
-                    if !in_use.contains(id) || now - it.last_heartbeat > super::TIMEOUT_MAX =>
+                Some((id, session))
+                    if !in_use.contains(id)
+                        || now - session.last_heartbeat > super::TIMEOUT_MAX =>
                 {
                     let id = *id;
                     self.by_id.remove(&id);
@@ -170,7 +171,8 @@ impl Sessions {
         now: Instant,
     ) -> MirrorView {
         let session = self.by_id.get(&origin.session).filter(|_| origin.is_guarded());
-        let report = session.and_then(|it| it.report.as_ref()).map(|(at, it)| (now - *at, it));
+        let report =
+            session.and_then(|it| it.report.as_ref()).map(|(at, report)| (now - *at, report));
         let error = report.and_then(|(_, report)| {
             topic.and_then(|topic| topic.error.clone()).or_else(|| report.error.clone())
         });

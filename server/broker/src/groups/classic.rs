@@ -184,7 +184,8 @@ impl ClassicGroups {
     /// yet.
     pub(super) fn all_names(&self) -> BTreeSet<GroupName> {
         let mut names = self.names();
-        self.committed.with_groups(|groups| names.extend(groups.iter().map(|it| it.0.clone())));
+        self.committed
+            .with_groups(|groups| names.extend(groups.iter().map(|(name, ..)| name.clone())));
         names
     }
 

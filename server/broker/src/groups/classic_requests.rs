@@ -225,7 +225,9 @@ impl ConsumerGroups {
                 return Err(ClassicError::StaleEpoch);
             }
             let is_foreign = |at: &TopicPartition| group.owner(at).is_some_and(|owner| owner != id);
-            skipped.extend(offsets.extract_if(.., |offset| is_foreign(&offset.at)).map(|it| it.at));
+            skipped.extend(
+                offsets.extract_if(.., |offset| is_foreign(&offset.at)).map(|offset| offset.at),
+            );
             Some(consumer_member(&group, id, generation))
         } else {
             let mut allowed =

@@ -343,7 +343,8 @@ impl CoordinatorContext<'_> {
         let Command::Abandon { group, idle_since_ms } = command else { return None };
         let idle_ms = u128::try_from(now_ms.saturating_sub(*idle_since_ms)).unwrap_or(0);
         let has_expired = !retention.is_zero() && idle_ms >= retention.as_millis();
-        let has_offsets = |groups: &Groups| groups.offsets(group).is_ok_and(|it| !it.is_empty());
+        let has_offsets =
+            |groups: &Groups| groups.offsets(group).is_ok_and(|offsets| !offsets.is_empty());
         (!has_expired && self.coordinator.groups.with_groups(has_offsets)).then(|| group.clone())
     }
 

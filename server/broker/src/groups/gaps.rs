@@ -33,7 +33,8 @@ impl ConsumerGroups {
         let committed = self.committed_offsets(group, Some(partitions)).await?;
         // Commit only where the offset advances, because after a seek the position can be below the
         // committed offset.
-        let behind = gaps.iter().zip(committed).filter(|((_, gap), it)| it.offset < Some(gap.end));
+        let behind =
+            gaps.iter().zip(committed).filter(|((_, gap), row)| row.offset < Some(gap.end));
         let offsets: Vec<_> = behind
             .map(|((at, gap), _)| NewOffset {
                 at: at.clone(),

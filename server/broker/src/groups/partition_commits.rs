@@ -70,7 +70,9 @@ impl Serve<GetPartitionCommits> for ConsumerGroups {
                     || group.members().any(|(_, member)| member.owned().contains(&at))
                     || group.members().any(|(_, member)| member.target().contains(&at))
                     || groups.classic(name).is_ok_and(|classic| {
-                        classic_members(classic).iter().any(|(it, _)| it.assigned.contains(&place))
+                        classic_members(classic)
+                            .iter()
+                            .any(|(member, _)| member.assigned.contains(&place))
                     });
                 is_reader.then(|| (name.to_string(), stored.map(|stored| stored.offset.get())))
             });

@@ -48,8 +48,9 @@ impl ConsumerGroups {
         let rows = self.call_coordinator(group, request, deadline).await?;
         let image = self.router.image();
         let rows = rows.into_iter().map(|(tp, stored, is_pending)| {
-            let stored = stored
-                .filter(|stored| image.topic(&tp.topic).is_ok_and(|it| stored.is_about(it.id)));
+            let stored = stored.filter(|stored| {
+                image.topic(&tp.topic).is_ok_and(|topic| stored.is_about(topic.id))
+            });
             (committed_offset(&tp, stored.as_ref()), is_pending)
         });
         Ok(rows.collect())

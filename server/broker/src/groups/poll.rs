@@ -159,10 +159,9 @@ impl ConsumerGroups {
             // read.
             if let Some(error) = read.error.take()
                 && error.details.lost.is_some()
-                && read
-                    .reads
-                    .iter()
-                    .all(|it| it.found.batches.is_empty() && it.position == Some(it.found.from))
+                && read.reads.iter().all(|result| {
+                    result.found.batches.is_empty() && result.position == Some(result.found.from)
+                })
             {
                 return Err(error);
             }

@@ -215,7 +215,9 @@ impl Serve<StartAddedPartitions> for ConsumerGroups {
             let command = Command::Begin { group, starts, metadata_revision, at_ms: now_ms() };
             async move {
                 match context.execute(&command).await {
-                    Err(NotServed::Failed(it)) if it.kind == ErrorKind::UnknownGroup => Ok(()),
+                    Err(NotServed::Failed(error)) if error.kind == ErrorKind::UnknownGroup => {
+                        Ok(())
+                    }
                     result => result.map(drop),
                 }
             }

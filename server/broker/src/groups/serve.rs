@@ -639,7 +639,10 @@ impl GroupCallContext<'_> {
         if let Ok(number) = delivered
             && spec.settings.contains_key(AT_MOST_ONCE)
         {
-            self.with_reader(term, spec, |it| it.deliveries.settle(Received::Named(number))).ok();
+            self.with_reader(term, spec, |reader| {
+                reader.deliveries.settle(Received::Named(number))
+            })
+            .ok();
             self.store_received(term, spec, CommitRule::Forward).await?;
         }
         Ok(delivered)

@@ -557,8 +557,10 @@ mod tests {
             ),
         ];
         for (effect, end, state, expected) in rows {
-            let found: Vec<_> =
-                tally(&effect, end, &state).into_iter().map(|it| (it.kind, it.amount)).collect();
+            let found: Vec<_> = tally(&effect, end, &state)
+                .into_iter()
+                .map(|loss| (loss.kind, loss.amount))
+                .collect();
             assert_eq!(found, expected, "{effect:?} below {end}");
         }
     }
@@ -573,7 +575,7 @@ mod tests {
             (u64::MAX, Some(5..9), Some(UpTo(4))),
             (1, None, Some(Unknown)),
         ] {
-            let found = tally_open_transactions(end, unstable.clone()).map(|it| it.amount);
+            let found = tally_open_transactions(end, unstable.clone()).map(|loss| loss.amount);
             assert_eq!(found, expected, "{unstable:?} below {end}");
         }
     }
@@ -614,7 +616,7 @@ mod tests {
 
     fn impact_of(subject: u32, losses: &[(LossKind, &str, Amount)]) -> Impact {
         let tally = |(kind, reader, amount): &(LossKind, &str, Amount)| {
-            let reader = Some((*reader).to_owned()).filter(|it| !it.is_empty());
+            let reader = Some((*reader).to_owned()).filter(|name| !name.is_empty());
             (Some("t".to_owned()), Tally { kind: *kind, reader, amount: *amount, has_dead: false })
         };
         impact(&subject, losses.iter().map(tally).collect(), |name| !name.starts_with("secret"))

@@ -389,7 +389,12 @@ impl Guard {
                 wait: Duration::ZERO,
                 freshness: Freshness::Leader,
             };
-            if self.replicas.fetch(fetch).await.map_or(true, |it| it.batches.iter().any(has_keys)) {
+            if self
+                .replicas
+                .fetch(fetch)
+                .await
+                .map_or(true, |fetched| fetched.batches.iter().any(has_keys))
+            {
                 return true;
             }
         }

@@ -115,7 +115,7 @@ impl KeyFollower {
                 self.keys.replicas.read(fetch, Isolation::Committed).await?;
             }
             return page_of(from..page.remaining.start, &page.records, page.ends)
-                .map_err(|it| unreadable(&it));
+                .map_err(|error| unreadable(&error));
         }
         let bytes_max = if offsets.end - from == 1 { 1 } else { READ_BYTES };
         let fetch = Fetch { wait: SCAN_WAIT, ..fetch_at(&self.topic, partition, from, bytes_max) };
@@ -123,9 +123,9 @@ impl KeyFollower {
         let all = read.from..u64::MAX;
         let selection =
             Selection::new(self.selector.clone(), all, Order::Oldest, KeyQuery::PAGE_RECORDS);
-        let selection = selection.add(read.batches).await.map_err(|it| unreadable(&it))?;
+        let selection = selection.add(read.batches).await.map_err(|error| unreadable(&error))?;
         page_of(from..selection.remaining.start, &selection.records, read.tail)
-            .map_err(|it| unreadable(&it))
+            .map_err(|error| unreadable(&error))
     }
 }
 

@@ -170,7 +170,8 @@ impl Keys {
         let is_stray = |page: &KeyPage| page.records.first().is_some_and(|it| it.is_stray);
         let is_complete = topic.settings.cleaning().is_none()
             && pages.values().all(|page| page.is_complete && !is_stray(page));
-        let holders: Vec<u32> = pages.iter().filter(|it| it.1.has_key()).map(|it| *it.0).collect();
+        let holders: Vec<u32> =
+            pages.iter().filter(|(_, page)| page.has_key()).map(|(number, _)| *number).collect();
         let partition = match holders.as_slice() {
             [] => partition.unwrap_or_else(|| Murmur2.partition(key, topic.partition_count())),
             [only] => PartitionId(*only),

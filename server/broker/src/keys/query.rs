@@ -49,7 +49,7 @@ impl TopicQuery<'_> {
             let placement = image.partition(self.topic, *partition)?.1;
             placed.push((partition.0, placement, router.likely_leader(placement.group)));
         }
-        let mut brokers: Vec<NodeId> = placed.iter().filter_map(|it| it.2).collect();
+        let mut brokers: Vec<NodeId> = placed.iter().filter_map(|entry| entry.2).collect();
         let is_own_called = brokers.contains(&router.id());
         brokers.push(router.id());
         brokers.sort_unstable();

@@ -41,12 +41,13 @@ impl Trend {
     fn after(previous: Option<Self>, sample: Reading) -> Self {
         let (baseline, next_baseline) = match previous {
             None => (sample, sample),
-            Some(it) if sample.at_ms - it.next_baseline.at_ms >= BASELINE_MS => {
-                (it.next_baseline, sample)
+            Some(trend) if sample.at_ms - trend.next_baseline.at_ms >= BASELINE_MS => {
+                (trend.next_baseline, sample)
             }
-            Some(it) => (it.baseline, it.next_baseline),
+            Some(trend) => (trend.baseline, trend.next_baseline),
         };
-        let stalled = previous.and_then(|it| it.stalled).filter(|it| it.start == sample.start);
+        let stalled =
+            previous.and_then(|it| it.stalled).filter(|reading| reading.start == sample.start);
         let stalled = (sample.records > 0).then_some(stalled.unwrap_or(sample));
         Self { baseline, next_baseline, stalled }
     }
@@ -99,7 +100,8 @@ impl Symptoms {
         let is_stalled = self.stalled_since_ms().is_some_and(|ms| age(ms) >= STUCK_MS);
         // A consumer that assigns partitions to itself commits without being a member.
         let has_recent_commit = self.committed_at_ms.is_some_and(|ms| age(ms) < STUCK_MS);
-        let baseline = self.trend.map(|it| it.baseline).filter(|it| age(it.at_ms) >= FRESH_MS);
+        let baseline =
+            self.trend.map(|it| it.baseline).filter(|reading| age(reading.at_ms) >= FRESH_MS);
         match baseline {
             _ if now.records == 0 => LagProgress::CaughtUp,
             _ if !has_member && !has_recent_commit => LagProgress::NoMember,

@@ -145,7 +145,9 @@ impl Balancer {
                 // A draining broker transfers its leaderships even during an outage of the tier
                 // location.
                 let needs_location = !is_draining
-                    && image.group(group.id()).is_some_and(|(_, _, it, _)| it.settings.is_tiered());
+                    && image
+                        .group(group.id())
+                        .is_some_and(|(_, _, topic, _)| topic.settings.is_tiered());
                 let is_unfit =
                     |node| is_ineligible(node) || (needs_location && self.tiering.fails_on(node));
                 let must_leave = is_draining || (needs_location && self.tiering.should_yield());
@@ -196,7 +198,8 @@ fn escape_target(
         return None;
     }
     transfer_target(image, group, true, &is_ineligible).or_else(|| {
-        let followers = group.replicas()?.into_iter().filter(|it| group.may_succeed(it));
+        let followers =
+            group.replicas()?.into_iter().filter(|follower| group.may_succeed(follower));
         let to = followers.map(|it| it.member.node).min_by_key(|node| is_ineligible(*node))?;
         (group.id() == METADATA_GROUP || !is_ineligible(to)).then_some(to)
     })

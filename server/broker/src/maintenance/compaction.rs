@@ -320,8 +320,10 @@ impl Compactor {
         let _permit = permits.proposals.acquire().await;
         if compact.goal.tombstones_below > decided.goal().tombstones_below {
             let limit = self.repairs.expiry_limit(group, cleaning.tombstones_kept).await;
-            let limit =
-                self.first_needed_tombstone(group.id()).await.map_or(limit, |it| it.min(limit));
+            let limit = self
+                .first_needed_tombstone(group.id())
+                .await
+                .map_or(limit, |needed| needed.min(limit));
             let Some(limited) = due(decided.expiring_below(limit)) else { return };
             compact = limited;
         }
@@ -375,7 +377,7 @@ impl Compactor {
                 .router
                 .node()
                 .group(group.id())
-                .is_some_and(|it| it.member() == group.member());
+                .is_some_and(|current| current.member() == group.member());
             if is_open && group.has_log_start() && group.log().state().purged == purged {
                 tracing::warn!(partition = group.name(), %error, "compaction failed");
             } else {
@@ -433,14 +435,16 @@ impl Compactor {
     fn uncompacted_with_commands(&self, image: &Image) -> Vec<(Uuid, Group)> {
         let queued: BTreeSet<_> = image.queues().flat_map(|queue| queue.topics.keys()).collect();
         let has_claims = |group| {
-            self.replicas.replicated(group).is_some_and(|it| it.producers.has_recent_claims())
+            self.replicas.replicated(group).is_some_and(|state| state.producers.has_recent_claims())
         };
         let mut replicas = Vec::new();
         for (topic, placement) in image.hosted_by(self.router.id()) {
             if topic.settings.cleaning().is_none()
                 && (queued.contains(&topic.id) || has_claims(placement.group))
             {
-                replicas.extend(self.router.node().group(placement.group).map(|it| (topic.id, it)));
+                replicas.extend(
+                    self.router.node().group(placement.group).map(|group| (topic.id, group)),
+                );
             }
         }
         replicas

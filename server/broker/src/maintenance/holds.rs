@@ -188,12 +188,13 @@ impl Holds {
             self.router.call_broker(id, METADATA_GROUP, GetHeldTopics, deadline).await.ok()?.ok()
         });
         let replies = join_all(queries.collect::<Vec<_>>()).await;
-        largest(replies.into_iter().flatten().flat_map(|it| it.0).chain(self.local_report()))
+        largest(replies.into_iter().flatten().flat_map(|reply| reply.0).chain(self.local_report()))
     }
 
     fn local_report(&self) -> Vec<HeldTopic> {
         let held = self.held.lock().clone();
-        let is_led = |id| self.replicas.local_replica(id).is_some_and(|it| it.is_leader());
+        let is_led =
+            |id| self.replicas.local_replica(id).is_some_and(|replica| replica.is_leader());
         largest(held.into_iter().filter(|(id, _)| is_led(*id)).map(|(_, it)| it))
     }
 }

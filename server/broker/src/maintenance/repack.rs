@@ -140,8 +140,8 @@ impl Repack<'_> {
     /// later trim either.
     fn has_disk_space(&self) -> bool {
         let placement = self.image.placement(self.group.id());
-        placement.is_some_and(|it| {
-            !it.candidates().into_iter().any(|node| self.replicas.is_disk_full(node))
+        placement.is_some_and(|placement| {
+            !placement.candidates().into_iter().any(|node| self.replicas.is_disk_full(node))
         })
     }
 }

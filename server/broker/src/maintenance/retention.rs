@@ -180,7 +180,8 @@ impl RetentionEnforcer {
         }
         let is_held =
             |it: &&SealedEnd| start < it.marker.next_offset && it.marker.next_offset <= end;
-        let bytes = log.sealed.iter().chain(&log.active).filter(is_held).map(|it| it.bytes).sum();
+        let bytes =
+            log.sealed.iter().chain(&log.active).filter(is_held).map(|segment| segment.bytes).sum();
         Some(HeldTopic { topic: log.topic.clone(), holder: hold.holder.clone(), bytes })
     }
 

@@ -41,7 +41,7 @@ impl Scrubber {
     async fn scrub_healed(&self, repairs: &Repairs) {
         loop {
             let id = repairs.next_healed().await;
-            let segments = self.router.node().group(id).map(|it| it.log().segment_ranges());
+            let segments = self.router.node().group(id).map(|group| group.log().segment_ranges());
             for entries in segments.unwrap_or_default() {
                 scrub(&self.router, id, entries).await;
             }

@@ -271,7 +271,8 @@ impl Monitor {
         let begun = new.moves().filter(|(group, _)| old.move_of(*group).is_none());
         let begun: Vec<_> = begun.map(|(group, _)| new.name_of(group)).collect();
         events.add_each("move-begun", &begun, |name| format!("move started: {name}"));
-        let gone = old.moves().map(|(group, _)| group).filter(|it| new.move_of(*it).is_none());
+        let gone =
+            old.moves().map(|(group, _)| group).filter(|group| new.move_of(*group).is_none());
         let (ended, cancelled): (Vec<_>, Vec<_>) = gone.partition(|it| has_moved(old, new, *it));
         let names = |groups: Vec<GroupId>| -> Vec<String> {
             groups.into_iter().map(|group| old.name_of(group)).collect()

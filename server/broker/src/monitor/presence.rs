@@ -82,7 +82,7 @@ impl Presence {
         let connected = contacts.values().filter(|it| it.is_connected).count();
         let has_majority = 2 * (connected + 1) > contacts.len() + 1;
         let undecided =
-            self.0.values().filter(|it| !matches!(it.state, State::Up | State::Down { .. }));
+            self.0.values().filter(|peer| !matches!(peer.state, State::Up | State::Down { .. }));
         let is_only_suspect = undecided.count() == 1;
         for (&node, contact) in contacts {
             let new = Peer { state: State::Unknown, since: now, closed_at: None, lapse: None };

@@ -64,10 +64,10 @@ impl Monitor {
             let sample = self.sample();
             if !is_saved {
                 // The last periodic sample of the idle period marks where the traffic began.
-                let is_idle = |it: &ActivitySample| {
-                    (it.produced_bytes, it.fetched_bytes)
+                let is_idle = |sample: &ActivitySample| {
+                    (sample.produced_bytes, sample.fetched_bytes)
                         == (last.produced_bytes, last.fetched_bytes)
-                        && it.at_ms > last.at_ms
+                        && sample.at_ms > last.at_ms
                 };
                 let idle = self.samples.all().into_iter().rfind(is_idle);
                 self.events.add_sample(idle.unwrap_or(last)).await;

@@ -17,8 +17,8 @@ pub(super) fn plan(projection: &mut Projection<'_>) {
     moves.retain(|(group, it)| it.cause != MoveCause::Operator && snapshot.has_quorum(*group));
     // Consider repairs and small logs last, so that they continue if only some of the moves to a
     // disk must be abandoned.
-    moves.sort_by_key(|(group, it)| {
-        (it.cause == MoveCause::Repair, Reverse(snapshot.bytes(*group)))
+    moves.sort_by_key(|(group, pending)| {
+        (pending.cause == MoveCause::Repair, Reverse(snapshot.bytes(*group)))
     });
     for (group, pending) in moves {
         let Some(placement) = image.placement(group) else { continue };

@@ -127,7 +127,7 @@ fn place_on_fittest(
     let worst =
         classes.get(new.factor - 1).filter(|class| has_majority && **class <= worst_allowed);
     let Some(worst) = worst.copied() else {
-        let absent = candidates.iter().map(|it| it.node).filter(|it| fitness(*it) > RESPONDING);
+        let absent = candidates.iter().map(|it| it.node).filter(|node| fitness(*node) > RESPONDING);
         let absent: Vec<NodeId> = absent.chain(snapshot.unregistered.iter().copied()).collect();
         let NewPartitions { subject, factor, .. } = new;
         let summary =

@@ -92,6 +92,6 @@ pub(crate) fn may_have_work(image: &Image, snapshot: &Snapshot, goals: Goals) ->
         || brokers.any(|node| loses_replicas(node) && image.replica_count(node) > 0)
         || image.moves().next().is_some()
         || image.under_replicated().next().is_some()
-        || placements(image).any(|it| repair::missing_replicas(image, it) > 0)
+        || placements(image).any(|placement| repair::missing_replicas(image, placement) > 0)
         || (goals.protect && racks::narrow_groups(image).next().is_some())
 }

@@ -67,9 +67,10 @@ impl Model {
     /// Returns a broker's disk with its current replicas, or also with those that move there.
     pub(super) fn disk(&self, node: NodeId, with_moves: bool) -> Disk {
         let is_target =
-            |group| self.image.move_of(group).is_some_and(|it| it.target.contains(&node));
-        let hosted = placements(&self.image)
-            .filter(|it| it.replicas.contains(&node) || (with_moves && is_target(it.group)));
+            |group| self.image.move_of(group).is_some_and(|pending| pending.target.contains(&node));
+        let hosted = placements(&self.image).filter(|placement| {
+            placement.replicas.contains(&node) || (with_moves && is_target(placement.group))
+        });
         let used: u64 = hosted.map(|it| self.log_bytes[&it.group]).sum();
         let total = self.disk_bytes[&node];
         Disk { total, free: total.saturating_sub(used), low: total / 20 }

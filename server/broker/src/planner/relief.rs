@@ -49,9 +49,12 @@ impl Source {
     fn new(projection: &Projection<'_>, node: NodeId) -> Self {
         let Projection { image, snapshot, .. } = *projection;
         let mut untried: Vec<(u64, GroupId)> = placements(image)
-            .filter(|it| it.replicas.contains(&node) && projection.target(it.group).contains(&node))
-            .filter(|it| !projection.is_busy(it.group))
-            .map(|it| (snapshot.bytes(it.group), it.group))
+            .filter(|placement| {
+                placement.replicas.contains(&node)
+                    && projection.target(placement.group).contains(&node)
+            })
+            .filter(|placement| !projection.is_busy(placement.group))
+            .map(|placement| (snapshot.bytes(placement.group), placement.group))
             .collect();
         untried.sort_unstable();
         Self {

@@ -26,8 +26,8 @@ pub(super) fn plan(projection: &mut Projection<'_>) {
             || missing_replicas(image, placement) > 0
     };
     let mut groups: Vec<&Placement> = placements(image).filter(needs_repair).collect();
-    groups.sort_by_cached_key(|it| {
-        snapshot.logs.get(&it.group).map(|log| (log.in_sync.len(), log.bytes))
+    groups.sort_by_cached_key(|placement| {
+        snapshot.logs.get(&placement.group).map(|log| (log.in_sync.len(), log.bytes))
     });
     for (position, placement) in groups.into_iter().enumerate() {
         let group = placement.group;
@@ -51,7 +51,8 @@ pub(super) fn plan(projection: &mut Projection<'_>) {
 pub(super) fn missing_replicas(image: &Image, placement: &Placement) -> usize {
     let group = placement.group;
     // Users cannot set the replication factor of a coordinator, which has no topic.
-    let grows = || image.group(group).is_none_or(|(_, _, it, _)| image.grows_with_cluster(it));
+    let grows =
+        || image.group(group).is_none_or(|(_, _, topic, _)| image.grows_with_cluster(topic));
     if image.move_of(group).is_some() {
         0
     } else if placement.replicas.len() == 1

@@ -12,7 +12,8 @@ pub(super) fn plan(projection: &mut Projection<'_>) {
         return;
     }
     let Projection { image, snapshot, .. } = *projection;
-    let mut groups: Vec<GroupId> = racks::narrow_groups(image).map(|it| it.group).collect();
+    let mut groups: Vec<GroupId> =
+        racks::narrow_groups(image).map(|placement| placement.group).collect();
     groups.retain(|group| !projection.is_busy(*group));
     // Small logs can still fill the gaps that large ones leave, but not the other way round.
     groups.sort_by_key(|group| Reverse(snapshot.bytes(*group)));

@@ -29,8 +29,11 @@ fn move_first_group(model: &mut Model, to: &[u64], cause: MoveCause) {
 }
 
 fn leader_counts(model: &Model) -> Vec<usize> {
-    let count =
-        |node| placements(&model.image).filter(|it| it.replicas.first() == Some(node)).count();
+    let count = |node| {
+        placements(&model.image)
+            .filter(|placement| placement.replicas.first() == Some(node))
+            .count()
+    };
     model.brokers.keys().map(count).collect()
 }
 
@@ -191,13 +194,13 @@ fn a_move_is_abandoned_if_it_is_automatic_and_harmful_or_needless() {
         (MoveCause::Repair, |_| {}, false),
         (MoveCause::Repair, grow, true),
         (MoveCause::Operator, grow, false),
-        (MoveCause::Balance, |it| it.broker(4).condition = Condition::Down, false),
-        (MoveCause::Balance, |it| it.broker(4).condition = Condition::Lost, true),
-        (MoveCause::Balance, |it| it.broker(4).condition = Condition::Impaired, false),
-        (MoveCause::Balance, |it| it.broker(4).failed = [GroupId::new(1)].into(), true),
-        (MoveCause::Repair, |it| it.broker(3).returned_at = Some(100), true),
+        (MoveCause::Balance, |model| model.broker(4).condition = Condition::Down, false),
+        (MoveCause::Balance, |model| model.broker(4).condition = Condition::Lost, true),
+        (MoveCause::Balance, |model| model.broker(4).condition = Condition::Impaired, false),
+        (MoveCause::Balance, |model| model.broker(4).failed = [GroupId::new(1)].into(), true),
+        (MoveCause::Repair, |model| model.broker(3).returned_at = Some(100), true),
         // The broker returned before this repair, which therefore replaces a damaged replica.
-        (MoveCause::Repair, |it| it.broker(3).returned_at = Some(1), false),
+        (MoveCause::Repair, |model| model.broker(3).returned_at = Some(1), false),
     ];
     for (number, (cause, change, expected)) in cases.into_iter().enumerate() {
         let mut model = cluster("----", 1, 10 * GIB);
@@ -367,7 +370,7 @@ fn a_single_replica_that_nobody_chose_grows_once_three_brokers_can_hold_it() {
         let goals = Goals { protect: false, balance: false };
         let planned = plan(&model.image, &model.snapshot(), goals);
         let sizes: Vec<usize> =
-            planned.moves.values().flatten().map(|it| it.replicas.len()).collect();
+            planned.moves.values().flatten().map(|placement| placement.replicas.len()).collect();
         assert_eq!((sizes, planned.obstacles().len()), (added, obstacles), "{racks}: {planned:?}");
     }
 }

@@ -31,7 +31,8 @@ pub(crate) fn predict(
                 && (image.is_coordinator(group)
                     || after.broker(**node).disk_state != DiskState::Full)
         };
-        let in_sync_min = image.group(group).map_or(0, |(_, _, it, _)| it.settings.in_sync_min());
+        let in_sync_min =
+            image.group(group).map_or(0, |(_, _, topic, _)| topic.settings.in_sync_min());
         let needed = (replicas.len() / 2 + 1).max(in_sync_min.min(replicas.len()));
         let remaining = replicas.iter().filter(is_up).count();
         if replicas.iter().filter(accepts_records).count() < needed {

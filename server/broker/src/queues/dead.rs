@@ -46,7 +46,7 @@ impl Queues {
         let mut starts = Vec::new();
         for (name, topic) in queue.topics.keys().filter_map(|id| image.topic_of(*id)) {
             for at in (0..topic.partition_count())
-                .map(|it| TopicPartition::new(name.clone(), PartitionId(it)))
+                .map(|number| TopicPartition::new(name.clone(), PartitionId(number)))
             {
                 match &from {
                     Some((first, _)) if at < *first => {}

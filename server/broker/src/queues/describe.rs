@@ -116,8 +116,8 @@ impl Queues {
 
     pub(super) fn local_leaders(&self, queue: &Queue) -> Vec<Arc<QueueLeader>> {
         let image = self.router.image();
-        let mut leaders =
-            self.leaders_among(&queue.name, placements(&image, queue).map(|it| it.group));
+        let mut leaders = self
+            .leaders_among(&queue.name, placements(&image, queue).map(|placement| placement.group));
         leaders.retain(|leader| leader.replica.has_quorum());
         leaders
     }
@@ -177,8 +177,12 @@ impl Queues {
             details.entry(partition.queue_id).or_default().push(partition);
         }
         for partitions in details.values_mut() {
-            partitions.sort_by_cached_key(|it| {
-                (it.view.topic.clone(), it.view.partition, Reverse(it.view.leader_epoch))
+            partitions.sort_by_cached_key(|detail| {
+                (
+                    detail.view.topic.clone(),
+                    detail.view.partition,
+                    Reverse(detail.view.leader_epoch),
+                )
             });
             partitions.dedup_by(|a, b| {
                 a.view.topic == b.view.topic && a.view.partition == b.view.partition
@@ -218,7 +222,7 @@ impl Serve<GetQueueDetails> for Queues {
             let view = &mut details.view;
             if view.start_offset < view.end_offset && Instant::now() < deadline {
                 let times = timeout_at(deadline, self.times_from(&leader, view.start_offset)).await;
-                view.oldest_timestamp = times.ok().flatten().map(|it| it.timestamp);
+                view.oldest_timestamp = times.ok().flatten().map(|times| times.timestamp);
             }
             partitions.push(details);
         }

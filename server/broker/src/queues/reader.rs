@@ -301,7 +301,8 @@ mod tests {
     #[test]
     fn one_decoding_serves_all_wanted_records_of_a_batch() {
         let mut builder = BatchBuilder::new();
-        (0..5000_i64).for_each(|it| builder.push(it, None, Some(&it.to_be_bytes()), []));
+        (0..5000_i64)
+            .for_each(|number| builder.push(number, None, Some(&number.to_be_bytes()), []));
         let wanted = [3, 4999].into();
         let batches = vec![builder.finish(Compression::Zstd)];
         let (chunk, copies) = Chunk::decode(100, batches, &wanted).unwrap();

@@ -126,7 +126,7 @@ impl Queues {
             (vec![self.router.partition(&at.topic, at.partition)?], offsets)
         } else {
             let targets = placements(&image, queue)
-                .map(|it| Target::from_placement(image.name_of(it.group), it));
+                .map(|placement| Target::from_placement(image.name_of(placement.group), placement));
             (targets.collect(), 0..u64::MAX)
         };
         let call = &Redrive { queue: queue.name.clone(), offsets };

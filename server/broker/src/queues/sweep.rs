@@ -27,9 +27,10 @@ impl Queues {
             let image = self.router.image();
             let now_ms = self.cluster.now_ms();
             for queue in image.queues() {
-                for leader in
-                    self.leaders_among(&queue.name, placements(&image, queue).map(|it| it.group))
-                {
+                for leader in self.leaders_among(
+                    &queue.name,
+                    placements(&image, queue).map(|placement| placement.group),
+                ) {
                     // Update each leader periodically, because retention does not notify queues of
                     // a trim.
                     leader.set_wall_clock(now_ms);
@@ -74,8 +75,10 @@ impl Queues {
     /// Makes one attempt to drop the cursors that the metadata no longer has, if this node leads
     /// the partition.
     pub(super) async fn drop_old_cursors(&self, replica: &Group) {
-        let stored =
-            self.replicas.replicated(replica.id()).map_or_else(Vec::new, |it| it.queues.cursors());
+        let stored = self
+            .replicas
+            .replicated(replica.id())
+            .map_or_else(Vec::new, |state| state.queues.cursors());
         if stored.is_empty() || !matches!(replica.role(), Role::Leading { .. }) {
             return;
         }

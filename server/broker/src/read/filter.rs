@@ -94,7 +94,8 @@ impl FieldCondition {
 
 /// Returns the text that all spellings of a number without an exponent contain.
 fn shortest_spelling(number: &str) -> Option<&str> {
-    let digits = Some(number.trim_start_matches('-')).filter(|it| !it.contains(['e', 'E']))?;
+    let digits =
+        Some(number.trim_start_matches('-')).filter(|digits| !digits.contains(['e', 'E']))?;
     let has_fraction = digits.contains('.');
     Some(if has_fraction { digits.trim_end_matches('0').trim_end_matches('.') } else { digits })
 }

@@ -92,7 +92,7 @@ impl<'a> Wait<'a> {
         let (mut quiet, mut woken) = (Vec::new(), Vec::new());
         // Return empty results only if no partition was woken, because an empty result tells the
         // reader that the wait is over.
-        let has_expired = self.time_left().is_zero() && group.iter().all(|it| it.1.is_some());
+        let has_expired = self.time_left().is_zero() && group.iter().all(|entry| entry.1.is_some());
         for (shared, read) in group {
             match read {
                 Some(read) if has_expired => self.expired.push((shared.index, read)),

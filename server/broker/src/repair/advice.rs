@@ -46,7 +46,7 @@ impl Context<'_> {
                 let holders = format!("node {}", list(nodes, " or "));
                 let running = nodes.iter().find(|it| !self.down.contains(it));
                 let consent =
-                    damage.tail.and(running).map_or_else(forced, |it| self.continue_from(*it));
+                    damage.tail.and(running).map_or_else(forced, |node| self.continue_from(*node));
                 let hint = match (self.is_metadata(), damage.tail) {
                     (true, Some(_)) => {
                         "; start the other nodes. If a majority has lost the end of this log, run \
@@ -173,8 +173,8 @@ impl Context<'_> {
             RaftGroupName::Partition(at) => {
                 format!("--partition {at} --from {source} --reuse-offsets")
             }
-            RaftGroupName::Coordinator(it) => {
-                format!("--coordinator {it} --from {source} --reuse-offsets")
+            RaftGroupName::Coordinator(number) => {
+                format!("--coordinator {number} --from {source} --reuse-offsets")
             }
             RaftGroupName::Unknown(_) | _ => "--damaged NODES".to_owned(),
         };

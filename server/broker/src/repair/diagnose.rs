@@ -47,9 +47,9 @@ impl Repairs {
         let voters =
             if group == METADATA_GROUP { candidates.len().min(3) } else { candidates.len() };
         let is_stuck = leader.is_none() && 2 * silent.len() >= voters;
-        let consent = self.advise(group, |it| match is_stuck {
-            true if silent.len() == candidates.len() => it.without_any(&silent),
-            true => it.without(&silent, ""),
+        let consent = self.advise(group, |context| match is_stuck {
+            true if silent.len() == candidates.len() => context.without_any(&silent),
+            true => context.without(&silent, ""),
             false => None,
         });
         let image = self.router.image();
@@ -103,7 +103,7 @@ impl Repairs {
             cluster: &image.cluster().to_string(),
             node: self.router.id().0,
             is_healing_off: group != METADATA_GROUP && self.cluster.config().repair_after.is_zero(),
-            leader: self.router.node().group(group).and_then(|it| it.live_leader()),
+            leader: self.router.node().group(group).and_then(|replica| replica.live_leader()),
             down: &down,
             uploaded_end: self.uploaded_end(group),
         })
@@ -113,7 +113,7 @@ impl Repairs {
 impl Diagnoses for Repairs {
     fn of_damage(&self, group: GroupId) -> Option<Advice> {
         let (damage, awaited) = self.healing.wait_of(group)?;
-        let mut advice = self.advise(group, |it| it.on_damage(&damage, &awaited));
+        let mut advice = self.advise(group, |context| context.on_damage(&damage, &awaited));
         // A hole without offsets may be a lost pack, which has records. Name those in the advice.
         let may_be_pack = damage.holes.first().is_some_and(|hole| hole.offsets.is_empty());
         if let Some((part, reason)) = self.router.find_loss(group, None)
@@ -127,7 +127,7 @@ impl Diagnoses for Repairs {
 
     fn of_loss(&self, group: &Group) -> Option<Advice> {
         let finding = group.loss()?;
-        Some(self.advise(group.id(), |it| it.on_finding(&finding)))
+        Some(self.advise(group.id(), |context| context.on_finding(&finding)))
     }
 }
 
@@ -148,7 +148,7 @@ impl Serve<Diagnose> for Repairs {
             Advice::new(reason, "the opening or the replacement of the replica".to_owned(), None)
         };
         let advice = self.of_damage(id).or_else(|| match &finding {
-            Some(finding) => Some(self.advise(id, |it| it.on_finding(finding))),
+            Some(finding) => Some(self.advise(id, |context| context.on_finding(finding))),
             None => running.is_none().then(stopped),
         });
         let standing = standing(finding.as_ref(), running.is_some());

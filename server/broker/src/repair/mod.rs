@@ -92,7 +92,10 @@ impl Repairs {
     }
 
     fn is_hosted(&self, group: GroupId) -> bool {
-        self.router.image().placement(group).is_some_and(|it| it.is_on(self.router.id()))
+        self.router
+            .image()
+            .placement(group)
+            .is_some_and(|placement| placement.is_on(self.router.id()))
     }
 
     /// Returns the offset below which a running replica can read its records from the tier.

@@ -46,12 +46,13 @@ impl Repairs {
         loop {
             sleep(CHECK_INTERVAL).await;
             let (image, node) = (self.router.image(), self.router.node());
-            let stopped = [Fault::Damaged, Fault::Device].map(|it| node.stopped_by(it)).concat();
+            let stopped =
+                [Fault::Damaged, Fault::Device].map(|fault| node.stopped_by(fault)).concat();
             let is_lasting = |id| node.group(id)?.log().fault().filter(|it| !it.is_transient());
             let running: BTreeMap<_, _> =
                 node.damaged().into_iter().filter(|(id, _)| is_lasting(*id).is_some()).collect();
             let replicas =
-                stopped.iter().chain(running.keys()).map(|it| (*it, image.member(*it, node.id())));
+                stopped.iter().chain(running.keys()).map(|id| (*id, image.member(*id, node.id())));
             waiting =
                 replicas.map(|it| (it, waiting.remove(&it).unwrap_or_else(Instant::now))).collect();
             let unhealed = waiting.iter().filter(|(_, since)| since.elapsed() >= CHECK_INTERVAL);
@@ -103,8 +104,9 @@ impl Repairs {
         }
         let reports = self.cluster.gather_status(image, None).await;
         for group in led {
-            let successor = group.replicas().unwrap_or_default().into_iter().find(|it| {
-                group.may_succeed(it) && reports.is_replica_healthy(it.member.node, group.id())
+            let successor = group.replicas().unwrap_or_default().into_iter().find(|follower| {
+                group.may_succeed(follower)
+                    && reports.is_replica_healthy(follower.member.node, group.id())
             });
             if let Some(successor) = successor {
                 // The next check repeats a transfer that fails.

@@ -83,7 +83,7 @@ pub(super) fn is_source(
     };
     let forbids = |Difference { subject, sides }: &Difference| {
         let side_of =
-            |member| sides.iter().find(|it| it.members.iter().any(|it| is_same(it, member)));
+            |member| sides.iter().find(|side| side.members.iter().any(|it| is_same(it, member)));
         // Only a difference in records forbids a copy. The entries of a replica with a wrong state
         // are compared separately.
         let (Subject::Records(differing), Some(side)) = (subject, side_of(source)) else {

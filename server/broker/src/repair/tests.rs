@@ -15,14 +15,16 @@ pub(super) struct Line<'a>(&'a str);
 
 impl Line<'_> {
     pub(super) fn has(&self, word: &str) -> bool {
-        self.0.split(' ').any(|it| it == word)
+        self.0.split(' ').any(|token| token == word)
     }
 
     /// Returns the numbers in each value of `name`.
     fn all(&self, name: &str) -> impl Iterator<Item = Vec<u64>> {
         let values =
-            self.0.split(' ').filter_map(move |it| it.strip_prefix(name)?.strip_prefix('='));
-        values.map(|it| it.split(['.', ':', ',']).filter_map(|it| it.parse().ok()).collect())
+            self.0.split(' ').filter_map(move |token| token.strip_prefix(name)?.strip_prefix('='));
+        values.map(|value| {
+            value.split(['.', ':', ',']).filter_map(|number| number.parse().ok()).collect()
+        })
     }
 
     pub(super) fn number(&self, name: &str) -> Option<u64> {
@@ -30,11 +32,13 @@ impl Line<'_> {
     }
 
     pub(super) fn ranges(&self, name: &str) -> impl Iterator<Item = Range<u64>> {
-        self.all(name).map(|it| it[0]..it.get(1).copied().unwrap_or(u64::MAX))
+        self.all(name).map(|bounds| bounds[0]..bounds.get(1).copied().unwrap_or(u64::MAX))
     }
 
     fn position(&self, name: &str) -> Option<Position> {
-        self.ranges(name).next().map(|it| Position::new(Term::new(it.start), Index::new(it.end)))
+        self.ranges(name)
+            .next()
+            .map(|pair| Position::new(Term::new(pair.start), Index::new(pair.end)))
     }
 
     fn outline(&self) -> Outline {
@@ -44,7 +48,7 @@ impl Line<'_> {
             durable: Index::new(end),
         });
         let terms =
-            self.ranges("term").map(|it| (Term::new(it.start), Index::new(it.end))).collect();
+            self.ranges("term").map(|pair| (Term::new(pair.start), Index::new(pair.end))).collect();
         Outline { purged: self.position("purged"), terms, tail }
     }
 }
@@ -106,8 +110,9 @@ fn healing() {
         };
         (facts.damage.holes, facts.damage.tail) =
             (own.ranges("hole").map(hole).collect(), facts.own.tail);
-        let nodes =
-            |word| (2..).map(NodeId).zip(peers).filter(move |it| it.1.has(word)).map(|it| it.0);
+        let nodes = |word| {
+            (2..).map(NodeId).zip(peers).filter(move |peer| peer.1.has(word)).map(|peer| peer.0)
+        };
         facts.holders = (!own.has("new")).then(|| nodes("silent").chain(nodes("holds")).collect());
         for (node, peer) in (2..).map(NodeId).zip(peers) {
             let running = (!peer.has("stopped")).then(|| Running {
@@ -147,7 +152,7 @@ fn sources() {
     check("sources.txt", |own, peers| {
         let members = |it: Vec<u64>| it.into_iter().map(NodeId).map(Member::initial).collect();
         let side = |nodes: Vec<u64>| {
-            let is_outvoted = own.all("outvoted").any(|it| it == nodes);
+            let is_outvoted = own.all("outvoted").any(|outvoted| outvoted == nodes);
             Side { members: members(nodes), records: 1, is_incomplete: false, is_outvoted }
         };
         let subject = own.ranges("differ").next().map_or(Subject::State, Subject::Records);

@@ -149,8 +149,10 @@ impl Replicas {
     #[boxed]
     pub async fn abort_promoted(&self, topics: &[TopicName], deadline: Instant) {
         let held = self.held_back(Some(topics)).await;
-        let targets = held.into_iter().filter(|it| it.is_unfinished_copy).filter_map(|it| {
-            self.router.partition(&TopicName::new(&it.topic).ok()?, PartitionId(it.partition)).ok()
+        let targets = held.into_iter().filter(|it| it.is_unfinished_copy).filter_map(|held| {
+            self.router
+                .partition(&TopicName::new(&held.topic).ok()?, PartitionId(held.partition))
+                .ok()
         });
         self.abort_all(targets.collect(), deadline).await;
     }

@@ -137,7 +137,7 @@ impl Replicas {
         broker: NodeId,
         ReportDiskUsage(report): ReportDiskUsage,
     ) {
-        self.disks.usage.set(broker, Some(report).filter(|it| it.state != DiskState::Ample));
+        self.disks.usage.set(broker, Some(report).filter(|usage| usage.state != DiskState::Ample));
     }
 
     /// Records that another broker's disk is short of inodes.
@@ -235,7 +235,10 @@ impl Replicas {
     /// count, because it stops copying.
     pub(crate) fn is_on_low_disk(&self, group: GroupId) -> bool {
         let is_low = |node: &NodeId| self.low_disk_usage(*node).is_some();
-        self.router.image().placement(group).is_some_and(|it| it.replicas.iter().any(is_low))
+        self.router
+            .image()
+            .placement(group)
+            .is_some_and(|placement| placement.replicas.iter().any(is_low))
     }
 
     /// Returns the topics that fill a broker's disk, if it is low or full and has reported them.
@@ -300,8 +303,9 @@ impl Replicas {
 
     /// Returns the brokers on which a topic is a runaway, if that stops a partition on `replicas`.
     fn disks_rejecting(&self, topic: Uuid, replicas: &[NodeId]) -> Option<Vec<NodeId>> {
-        let is_filled =
-            |node: &NodeId| self.disk_topics(*node).is_some_and(|it| it.runaways.contains(&topic));
+        let is_filled = |node: &NodeId| {
+            self.disk_topics(*node).is_some_and(|topics| topics.runaways.contains(&topic))
+        };
         let filled: Vec<NodeId> = replicas.iter().copied().filter(is_filled).collect();
         if filled.is_empty() {
             return None;

@@ -99,7 +99,7 @@ async fn with_extent<T>(
     let failed = |reason: &dyn std::fmt::Display| {
         Error::new(ErrorKind::PartitionBroken, format!("{}: {reason}", replica.name()))
     };
-    let (sealed, active) = ends.map_err(|it| failed(&it))?.map_err(|it| failed(&it))?;
+    let (sealed, active) = ends.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
     let (sealed, active) = tier.extent_with(local_start, &sealed, active);
     let (log_start, high_watermark) = (watermark.log_start, watermark.high_watermark);
     Ok(read(Extent { sealed: &sealed, active, log_start, high_watermark }))

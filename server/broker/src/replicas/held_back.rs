@@ -53,7 +53,8 @@ impl Replicas {
     ) -> Vec<HeldPartition> {
         let mut hosted: BTreeMap<NodeId, Vec<GroupId>> = BTreeMap::new();
         for placement in placements {
-            let is_led_here = self.local_replica(placement.group).is_some_and(|it| it.is_leader());
+            let is_led_here =
+                self.local_replica(placement.group).is_some_and(|replica| replica.is_leader());
             let brokers = if is_led_here { vec![self.router.id()] } else { placement.candidates() };
             for broker in brokers {
                 hosted.entry(broker).or_default().push(placement.group);

@@ -251,7 +251,8 @@ impl Replicas {
         &self,
         partition: &LocalPartition,
     ) -> Vec<server_core::producers::ProducerSummary> {
-        self.replicated(partition.target.group).map_or_else(Vec::new, |it| it.producers.producers())
+        self.replicated(partition.target.group)
+            .map_or_else(Vec::new, |state| state.producers.producers())
     }
 
     /// Returns the size on disk of a partition's local replica, if there is one.

@@ -141,7 +141,8 @@ impl Router {
     /// Returns `false` if one of the leaders is down. A client may notice a failure before this
     /// node does, and look up leaders because of it.
     async fn confirm_alive(&self, leaders: &Leaders) -> bool {
-        let others = leaders.values().map(|(leader, _)| *leader).filter(|it| *it != self.id());
+        let others =
+            leaders.values().map(|(leader, _)| *leader).filter(|leader| *leader != self.id());
         let deadline = Instant::now() + CONFIRM_TIMEOUT;
         let ping = |leader| {
             self.call_broker(leader, METADATA_GROUP, GetLeaders { groups: vec![] }, deadline)

@@ -101,7 +101,8 @@ impl Schemas {
     /// running.
     fn is_mirrored(&self) -> bool {
         let image = self.router.image();
-        let origin = image.topic(&topic_name()).ok().and_then(|it| image.origins().get(it.id));
+        let origin =
+            image.topic(&topic_name()).ok().and_then(|topic| image.origins().get(topic.id));
         origin.is_some_and(|origin| {
             origin.kind == CopyKind::Mirror
                 && matches!(origin.state, CopyState::Claimed | CopyState::Released)

@@ -53,7 +53,9 @@ impl Fingerprint {
         let path = data.canonicalize()?;
         let directory = path.metadata()?;
         let is_container = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some()
-            || ["/.dockerenv", "/run/.containerenv"].iter().any(|it| Path::new(it).exists());
+            || ["/.dockerenv", "/run/.containerenv"]
+                .iter()
+                .any(|marker| Path::new(marker).exists());
         // Ignore the machine id in a container, which may restart on any machine and whose image
         // may have an id of its own.
         let machine = protocol::text::read("/etc/machine-id").ok().filter(|_| !is_container);
@@ -240,13 +242,13 @@ mod tests {
     fn a_node_is_confirmed_only_where_it_last_ran() {
         let cases: [(Change, bool); 8] = [
             (|_| {}, true),
-            (|it| it.created = None, true),
-            (|it| it.machine = None, true),
-            (|it| it.path = b"/snapshot".to_vec(), false),
-            (|it| it.inode = 3, false),
-            (|it| it.created = Some(Duration::ZERO), false),
-            (|it| it.host = Some("b".to_owned()), false),
-            (|it| it.machine = Some("n".to_owned()), false),
+            (|fingerprint| fingerprint.created = None, true),
+            (|fingerprint| fingerprint.machine = None, true),
+            (|fingerprint| fingerprint.path = b"/snapshot".to_vec(), false),
+            (|fingerprint| fingerprint.inode = 3, false),
+            (|fingerprint| fingerprint.created = Some(Duration::ZERO), false),
+            (|fingerprint| fingerprint.host = Some("b".to_owned()), false),
+            (|fingerprint| fingerprint.machine = Some("n".to_owned()), false),
         ];
         for (change, expected) in cases {
             let mut current = original();

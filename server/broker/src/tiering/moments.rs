@@ -75,7 +75,7 @@ impl Tiering {
         let image = self.router.image();
         let path = moment_path(image.cluster(), moment.taken_at_ms);
         let is_tiered =
-            |id: Uuid| image.topic_of(id).is_some_and(|(_, it)| it.settings.is_tiered());
+            |id: Uuid| image.topic_of(id).is_some_and(|(_, topic)| topic.settings.is_tiered());
         let bytes = encode_checked(&to_stored(moment, is_tiered).ok_or(MomentError::Incomplete)?);
         if bytes.len() > MOMENT_BYTES_MAX {
             return Err(MomentError::TooLarge(bytes.len()));

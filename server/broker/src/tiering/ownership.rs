@@ -81,7 +81,7 @@ impl Ownership {
     }
 
     fn stored_number(&self) -> u64 {
-        self.stored.and_then(|(stored, _)| stored).map_or(0, |it| it.generation.number)
+        self.stored.and_then(|(stored, _)| stored).map_or(0, |stored| stored.generation.number)
     }
 
     /// Describes this node's failure to write a generation, until any broker succeeds.
@@ -291,7 +291,7 @@ impl Tiering {
         Box::pin(self.replicas.await_current_metadata(deadline())).await?;
         let after = self.router.image();
         let generation = stored.map(|it| it.generation);
-        let is_owned = [&before, &after].iter().any(|it| it.tier_location().owns(generation));
+        let is_owned = [&before, &after].iter().any(|image| image.tier_location().owns(generation));
         if is_owned && !is_damaged && !self.may_be_clone() {
             return Ok(false);
         }

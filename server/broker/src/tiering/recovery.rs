@@ -55,8 +55,10 @@ impl Tiering {
                 StoredPartition { name, survivor_end_offset, stored_end_offset, error: end.err() }
             });
         let mut stored: Vec<_> = reads.in_order(CONCURRENT_PARTITIONS_MAX).collect().await;
-        stored.retain(|it| {
-            it.stored_end_offset.is_none_or(|end| end > it.survivor_end_offset.unwrap_or(0))
+        stored.retain(|partition| {
+            partition
+                .stored_end_offset
+                .is_none_or(|end| end > partition.survivor_end_offset.unwrap_or(0))
         });
         stored
     }

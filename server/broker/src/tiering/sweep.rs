@@ -139,7 +139,7 @@ impl Tiering {
         // one more part.
         let mut after = String::new();
         while let Some(last) = sweep.list_after(&after).await? {
-            if ObjectName::parse(&last).is_some_and(|it| it.next > sweep.tier.start) {
+            if ObjectName::parse(&last).is_some_and(|name| name.next > sweep.tier.start) {
                 let cursor = last.max(std::mem::take(&mut progress.cursor));
                 progress.cursor = sweep.list_after(&cursor).await?.unwrap_or_default();
                 break;
@@ -228,7 +228,8 @@ impl Sweep<'_> {
         if self.abandoned.iter().any(|revisions| revisions.contains(&name.revision)) {
             return false;
         }
-        let entry = tier.objects_from(name.first).first().filter(|it| it.name.first <= name.first);
+        let entry =
+            tier.objects_from(name.first).first().filter(|object| object.name.first <= name.first);
         let paged = match entry.filter(|it| it.page.is_some() && it.name != *name) {
             Some(page) => self.objects_of(tier, page).await,
             None => Some(Arc::default()),

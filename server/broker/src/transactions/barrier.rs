@@ -153,7 +153,8 @@ impl Transactions {
         let targets: Vec<Target> =
             before.coordinators().map(|(name, it)| Target::from_placement(name, it)).collect();
         let barrier = rand::random();
-        let pause = |it| Box::pin(self.router.route(self, it, PauseCommits(barrier), deadline));
+        let pause =
+            |target| Box::pin(self.router.route(self, target, PauseCommits(barrier), deadline));
         let paused: Result<Vec<_>, _> =
             join_all(targets.iter().map(pause).collect::<Vec<_>>()).await.into_iter().collect();
         let read = match &paused {
@@ -161,7 +162,8 @@ impl Transactions {
             Err(error) => Err(error.clone()),
         };
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
-        let resume = |it| Box::pin(self.router.route(self, it, ResumeCommits(barrier), deadline));
+        let resume =
+            |target| Box::pin(self.router.route(self, target, ResumeCommits(barrier), deadline));
         let resumed = join_all(targets.iter().map(resume).collect::<Vec<_>>()).await;
         let moment = read?;
         let resumed: Result<Vec<_>, _> = resumed.into_iter().collect();
@@ -212,8 +214,11 @@ impl Transactions {
             .map(|id| self.router.call_broker(id, METADATA_GROUP, GetMomentEnds, deadline))
             .collect();
         let mut ends: BTreeMap<_, _> = self.led_ends().0.into_iter().collect();
-        let groups: Vec<GroupId> =
-            image.topics().flat_map(|(_, it)| &it.partitions).map(|it| it.group).collect();
+        let groups: Vec<GroupId> = image
+            .topics()
+            .flat_map(|(_, it)| &it.partitions)
+            .map(|placement| placement.group)
+            .collect();
         while !groups.iter().all(|group| ends.contains_key(group))
             && let Some(reply) = replies.next().await
         {

@@ -180,16 +180,16 @@ impl Transactions {
         }
         let image = self.router.image();
         let now_ms = self.cluster.now_ms();
-        let blocked = self.replicas.open_transactions().into_iter().filter_map(|it| {
+        let blocked = self.replicas.open_transactions().into_iter().filter_map(|unstable| {
             let (topic, partition, _, _) =
-                image.group(it.group).filter(|_| it.unstable_offsets > 0)?;
-            let oldest_ms = it.open.iter().map(|open| open.opened_at_ms).min()?;
+                image.group(unstable.group).filter(|_| unstable.unstable_offsets > 0)?;
+            let oldest_ms = unstable.open.iter().map(|open| open.opened_at_ms).min()?;
             let age = Duration::from_millis(age_ms(oldest_ms, now_ms));
             Some(BlockedPartition {
                 topic: topic.clone(),
                 partition,
                 age,
-                offsets: it.unstable_offsets,
+                offsets: unstable.unstable_offsets,
             })
         });
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
@@ -289,8 +289,9 @@ impl Serve<ListTransactions> for Transactions {
         Ok(leader.coordinator.state.with(|state| {
             let ids = state.iter_from(start).take_while(|(id, _)| id.as_str().starts_with(&prefix));
             ids.map(|(id, producer)| leader.summary(id, producer, now_ms))
-                .filter(|it| {
-                    (states.is_empty() || states.contains(&it.state)) && it.age_ms >= age_min_ms
+                .filter(|summary| {
+                    (states.is_empty() || states.contains(&summary.state))
+                        && summary.age_ms >= age_min_ms
                 })
                 .take(limit)
                 .collect()

@@ -117,8 +117,8 @@ impl Transactions {
         let coordinators = self.coordinators.lock();
         let bytes = coordinators
             .values()
-            .map(|it| {
-                it.state.with(server_core::coordinator::transactions::Transactions::memory_bytes)
+            .map(|local| {
+                local.state.with(server_core::coordinator::transactions::Transactions::memory_bytes)
             })
             .sum();
         MemoryPart::new("transactions", bytes, coordinators.len() * MEMORY_BYTES_MAX)

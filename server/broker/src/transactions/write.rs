@@ -112,7 +112,7 @@ impl Transactions {
     ) -> Result<StartedAppend, NotServed> {
         let TransactionalWrite { id, producer, protocol, tickets, serial, check } = write;
         let writer = Sequenced::of(&produce.records)
-            .map(|it| ProducerEpoch { id: it.producer_id, epoch: it.epoch });
+            .map(|batch| ProducerEpoch { id: batch.producer_id, epoch: batch.epoch });
         if writer != Some(*producer) {
             let message = format!(
                 "{}: all batches of a transactional request must have the same producer and epoch",

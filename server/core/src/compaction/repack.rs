@@ -89,8 +89,9 @@ impl Packer {
         let mut bytes = 0;
         while !self.unread.is_empty() && bytes < PACK_BYTES {
             let Some(source) = self.source() else { return Err(self.missing()) };
-            let appended_ms =
-                source.appended_ms.or(Some(source.max_timestamp).filter(|it| *it >= 0));
+            let appended_ms = source
+                .appended_ms
+                .or(Some(source.max_timestamp).filter(|timestamp| *timestamp >= 0));
             // A pack holds records of one age class. An empty pack has no class yet.
             if bytes > 0 && self.age_class(appended_ms) != self.age_class(pack.appended_ms) {
                 break;

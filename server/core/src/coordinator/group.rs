@@ -315,7 +315,9 @@ impl Group {
     /// Returns the id of the member with this instance id.
     fn find_static_member(&self, instance: &InstanceId) -> Option<&MemberId> {
         let mut members = self.members.iter();
-        members.find(|(_, member)| member.spec.instance.as_ref() == Some(instance)).map(|it| it.0)
+        members
+            .find(|(_, member)| member.spec.instance.as_ref() == Some(instance))
+            .map(|(id, _)| id)
     }
 
     /// Replaces a static member with its restarted process. The new process is not consuming yet,

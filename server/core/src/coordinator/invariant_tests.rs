@@ -247,8 +247,8 @@ impl GroupSimulation {
         let owner = before.owner(&partition);
         let is_allowed = match member.map(id) {
             None => owner.is_none(),
-            Some(id) => before.member(&id).is_ok_and(|it| {
-                owner == Some(&id) && generation.is_none_or(|reported| reported >= it.epoch())
+            Some(id) => before.member(&id).is_ok_and(|member| {
+                owner == Some(&id) && generation.is_none_or(|reported| reported >= member.epoch())
             }),
         };
         let by = member.map_or(Committer::Nobody, |partition_index| Committer::Member {

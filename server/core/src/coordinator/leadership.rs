@@ -102,7 +102,7 @@ impl Leadership {
 
     /// Sets how long unused groups and offsets are kept from now on. Zero keeps them forever.
     pub fn set_retention(&mut self, retention: Duration) {
-        self.offset_retention = Some(retention).filter(|it| !it.is_zero());
+        self.offset_retention = Some(retention).filter(|duration| !duration.is_zero());
     }
 
     /// Returns the state of a member with server-side delivery, creating it for a new join attempt.
@@ -172,10 +172,12 @@ impl Leadership {
 
     /// Drops the state of groups and members that no longer exist.
     fn prune(&mut self, groups: &Groups) {
-        let has_members = |name: &_| groups.group(name).is_ok_and(|it| it.members().len() > 0);
+        let has_members =
+            |name: &_| groups.group(name).is_ok_and(|group| group.members().len() > 0);
         self.target_trackers.retain(|name, _| has_members(name));
         self.readers.retain(|name, readers| {
-            let has_left = |id: &MemberId| groups.group(name).and_then(|it| it.member(id)).is_err();
+            let has_left =
+                |id: &MemberId| groups.group(name).and_then(|group| group.member(id)).is_err();
             for (_, reader) in readers.extract_if(.., |id, _| has_left(id)) {
                 self.retired_ticket = self.retired_ticket.max(reader.deliveries.ticket());
             }

@@ -52,7 +52,8 @@ fn after(commands: impl IntoIterator<Item = Command>) -> (Option<u64>, bool) {
     for command in commands {
         groups.apply(command).unwrap();
     }
-    let stored = groups.offsets(&group("g")).unwrap().get(&tp("t", 0)).map(|it| it.offset.get());
+    let stored =
+        groups.offsets(&group("g")).unwrap().get(&tp("t", 0)).map(|stored| stored.offset.get());
     assert_eq!(groups.pending.is_empty(), groups.pending.size() == (0, 0));
     (stored, groups.unstable_partitions(&group("g")).count() > 0)
 }

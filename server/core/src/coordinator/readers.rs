@@ -97,7 +97,8 @@ pub fn expiring<'a>(
 pub fn readers_of(groups: &Groups, topics: &Topics, topic: &TopicName, id: Uuid) -> Vec<GroupName> {
     let readers = groups.iter().filter(|(name, _, offsets)| {
         offsets.iter().any(|(at, stored)| at.topic == *topic && stored.topic_id == id)
-            || topics_in_use(groups, name, topics).is_some_and(|it| it.contains(topic.as_str()))
+            || topics_in_use(groups, name, topics)
+                .is_some_and(|in_use| in_use.contains(topic.as_str()))
     });
     readers.map(|(name, ..)| name.clone()).collect()
 }

@@ -93,7 +93,9 @@ impl ShareGroups {
                 format!("member {id} of share group {name} has not reached epoch {}", member.epoch);
             return Err(Error::new(ErrorKind::StaleGeneration, message));
         }
-        if previous.is_none() && self.get(name).is_some_and(|it| it.members.len() >= MEMBERS_MAX) {
+        if previous.is_none()
+            && self.get(name).is_some_and(|group| group.members.len() >= MEMBERS_MAX)
+        {
             let message =
                 format!("share group {name} has reached the limit of {MEMBERS_MAX} members");
             return Err(Error::new(ErrorKind::GroupFull, message));
@@ -143,8 +145,10 @@ impl ShareGroup {
         let Ok(rank) = members.binary_search(id) else { return Vec::new() };
         let first = rank * count / members.len();
         let end = ((rank + MEMBERS_PER_PARTITION_MIN) * count).div_ceil(members.len());
-        let mut partitions: Vec<i32> =
-            (first..end).take(count).filter_map(|it| i32::try_from(it % count).ok()).collect();
+        let mut partitions: Vec<i32> = (first..end)
+            .take(count)
+            .filter_map(|index| i32::try_from(index % count).ok())
+            .collect();
         partitions.sort_unstable();
         partitions
     }

@@ -110,7 +110,9 @@ impl Index {
         let hash = mix(id ^ self.seed);
         let mut runs = Vec::new();
         for generation in &self.generations {
-            let slots = generation.probe(hash).filter_map(|it| generation.slots.get(it).copied());
+            let slots = generation
+                .probe(hash)
+                .filter_map(|position| generation.slots.get(position).copied());
             for slot in slots.take_while(|slot| *slot != 0) {
                 if slot >> RUN_BITS == tag(hash) {
                     runs.push(generation.runs.start + u64::from(slot) % GENERATION_RUNS_MAX);
@@ -150,7 +152,7 @@ impl Generation {
     }
 
     fn insert(&mut self, hash: u64, run: u32) {
-        let free = self.probe(hash).find(|it| self.slots.get(*it) == Some(&0));
+        let free = self.probe(hash).find(|position| self.slots.get(*position) == Some(&0));
         let slot = free.and_then(|it| self.slots.get_mut(it)).expect("a table is never full");
         *slot = tag(hash) << RUN_BITS | run;
         self.keys += 1;

@@ -54,7 +54,8 @@ impl Runs {
                 self.live.push_back(Run { entry, expires_at_ms: expires_at_ms.max(previous_ms) });
             }
             ArchiveCommand::Move { number, .. } => {
-                if let Some(run) = self.position(number).and_then(|it| self.live.get_mut(it)) {
+                if let Some(run) = self.position(number).and_then(|index| self.live.get_mut(index))
+                {
                     run.entry = entry;
                 }
             }
@@ -157,8 +158,8 @@ mod tests {
             || after(&[add(5), add(6)]),
             Runs::check_invariants,
             &[
-                ("before an earlier", |it| it.live.swap(0, 1)),
-                ("share an entry", |it| it.live[0].entry = 11),
+                ("before an earlier", |runs| runs.live.swap(0, 1)),
+                ("share an entry", |runs| runs.live[0].entry = 11),
             ],
         );
     }

@@ -155,8 +155,8 @@ impl MemoryBudgets {
             let is_set = config.explicit.0.contains(name) || field(config) != field(&defaults);
             is_set.then(|| field(config))
         };
-        let tail_cache = explicit("tail-cache-bytes", |it| it.tail_cache_bytes);
-        let request = explicit("http-body-bytes-max", |it| it.http_body_bytes_max);
+        let tail_cache = explicit("tail-cache-bytes", |config| config.tail_cache_bytes);
+        let request = explicit("http-body-bytes-max", |config| config.http_body_bytes_max);
         // A request is held twice while it is converted.
         let two_requests = request.map_or(0, |bytes| 2 * bytes.min(REQUEST_BYTES_MAX));
         let part = shared_bytes(limit, tail_cache.unwrap_or(0), two_requests)? / 64;
@@ -168,7 +168,7 @@ impl MemoryBudgets {
         let mut store = StoreMemory::MAX;
         store.database_cache = share(1, store.database_cache);
         store.sealed_indexes = share(2, store.sealed_indexes);
-        let proposals = setting("proposal-bytes-max", |it| it.proposal_bytes_max, 8 * part);
+        let proposals = setting("proposal-bytes-max", |config| config.proposal_bytes_max, 8 * part);
         // A full queue blocks threads, so the limits of proposals and peers must apply before it.
         store.write_queue = (proposals + 8 * part).min(store.write_queue);
         let outgoing = share(12, 1024 * MIB).max(2 * two_requests);
@@ -184,7 +184,7 @@ impl MemoryBudgets {
             decompression: share(4, 1024 * MIB),
             // These two budgets count bytes that `incoming` also counts. They are larger, so that
             // `incoming` slows a producer down before they reject it.
-            produce: setting("produce-bytes-max", |it| it.produce_bytes_max, 8 * part),
+            produce: setting("produce-bytes-max", |config| config.produce_bytes_max, 8 * part),
             proposals,
             tail_cache: tail_cache.unwrap_or(share(4, config.tail_cache_bytes)),
             store,
@@ -207,15 +207,15 @@ impl MemoryBudgets {
         let replicas = config.replicas_max.min(left / 2 / REPLICA_BYTES);
         let connections = (left - replicas * REPLICA_BYTES) / 2 / CONNECTION_BYTES;
         Ok(Self {
-            replicas_max: setting("replicas-max", |it| it.replicas_max, replicas),
+            replicas_max: setting("replicas-max", |config| config.replicas_max, replicas),
             http_connections_max: setting(
                 "http-connections-max",
-                |it| it.http_connections_max,
+                |config| config.http_connections_max,
                 connections,
             ),
             kafka_connections_max: setting(
                 "kafka-connections-max",
-                |it| it.kafka_connections_max,
+                |config| config.kafka_connections_max,
                 connections,
             ),
             ..buffers
@@ -306,8 +306,13 @@ mod tests {
             (512, "--tail-cache-bytes 1MiB", (1, 24, 64, 1464)),
             (1024, "--http-body-bytes-max 64MiB", (44, 64, 89, 2717)),
         ] {
-            let it = budgets(mib, flags).unwrap();
-            let found = (it.tail_cache / MIB, it.request / MIB, it.produce / MIB, it.replicas_max);
+            let actual = budgets(mib, flags).unwrap();
+            let found = (
+                actual.tail_cache / MIB,
+                actual.request / MIB,
+                actual.produce / MIB,
+                actual.replicas_max,
+            );
             assert_eq!(found, expected, "{mib} MiB {flags}");
         }
     }
@@ -335,9 +340,13 @@ mod tests {
             (4096, (4000, 8192), (4000, 8192)),
         ] {
             for (flags, expected) in [("", without_tier), ("--tier-location /tier", with_tier)] {
-                let it = budgets(mib, flags).unwrap();
-                assert_eq!((it.replicas_max, it.http_connections_max), expected, "{mib} {flags}");
-                assert_eq!(it.kafka_connections_max, it.http_connections_max);
+                let actual = budgets(mib, flags).unwrap();
+                assert_eq!(
+                    (actual.replicas_max, actual.http_connections_max),
+                    expected,
+                    "{mib} {flags}"
+                );
+                assert_eq!(actual.kafka_connections_max, actual.http_connections_max);
             }
         }
     }
@@ -351,27 +360,30 @@ mod tests {
             (1264, "--tier-location /tier --tail-cache-bytes 1GiB"),
         ] {
             for mib in [mib_min, mib_min + 44, 2 * mib_min, 1907, 2048, 4096, 1 << 20] {
-                let it = budgets(mib, flags).unwrap();
-                let peers = it.transport.request_bytes_max;
+                let actual = budgets(mib, flags).unwrap();
+                let peers = actual.transport.request_bytes_max;
                 let has_tier = flags.contains("tier");
                 let parts = [
-                    it.incoming,
-                    it.outgoing,
-                    it.decompression,
+                    actual.incoming,
+                    actual.outgoing,
+                    actual.decompression,
                     peers.data + peers.call + peers.catch_up,
-                    it.tail_cache,
-                    2 * it.store.database_cache + it.store.sealed_indexes,
-                    it.fetch_sessions,
-                    it.key_indexes,
-                    it.record_keys,
-                    it.compaction,
-                    it.queue_caches,
-                    usize::from(has_tier) * (it.tier_caches + it.tier_uploads),
-                    it.replicas_max * REPLICA_BYTES,
-                    (it.http_connections_max + it.kafka_connections_max) * CONNECTION_BYTES,
+                    actual.tail_cache,
+                    2 * actual.store.database_cache + actual.store.sealed_indexes,
+                    actual.fetch_sessions,
+                    actual.key_indexes,
+                    actual.record_keys,
+                    actual.compaction,
+                    actual.queue_caches,
+                    usize::from(has_tier) * (actual.tier_caches + actual.tier_uploads),
+                    actual.replicas_max * REPLICA_BYTES,
+                    (actual.http_connections_max + actual.kafka_connections_max) * CONNECTION_BYTES,
                 ];
-                assert!(parts.iter().sum::<usize>() + 8 * MIB <= mib * MIB, "{flags}: {it:?}");
-                assert!(it.replicas_max.min(it.http_connections_max) >= 352, "{flags}: {it:?}");
+                assert!(parts.iter().sum::<usize>() + 8 * MIB <= mib * MIB, "{flags}: {actual:?}");
+                assert!(
+                    actual.replicas_max.min(actual.http_connections_max) >= 352,
+                    "{flags}: {actual:?}"
+                );
             }
         }
     }

@@ -90,7 +90,8 @@ impl Permit {
     fn acquire(bytes: usize) -> Self {
         let _turn = TURN.lock();
         let mut usage = USAGE.lock();
-        RELEASED.wait_while(&mut usage, |it| it.bytes > 0 && it.bytes + bytes > it.limit);
+        RELEASED
+            .wait_while(&mut usage, |usage| usage.bytes > 0 && usage.bytes + bytes > usage.limit);
         usage.bytes += bytes;
         Self(bytes)
     }

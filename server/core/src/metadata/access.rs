@@ -92,7 +92,8 @@ impl AccessTable {
             principals.any(|principal| self.has_rule(&Rule { principal, ..rule.clone() }))
         };
         let is_admitted = self.users.contains_key(other) || self.rules_of(other).any(Rule::allows);
-        let mut rules = self.principals(user).into_iter().flat_map(|it| self.rules_naming(it));
+        let mut rules =
+            self.principals(user).into_iter().flat_map(|principal| self.rules_naming(principal));
         (self.is_deleted(user) && !is_admitted)
             || rules.any(|rule| !rule.allows() && !applies_to_other(rule))
     }
@@ -170,8 +171,8 @@ impl AccessTable {
         if !self.users.contains_key(&token.user) {
             return Err(Error::new(ErrorKind::NotFound, format!("no user {}", token.user)));
         }
-        let has_same_name = |(other, it): (&TokenHash, &Token)| {
-            *other != hash && (&it.user, &it.name) == (&token.user, &token.name)
+        let has_same_name = |(other, existing): (&TokenHash, &Token)| {
+            *other != hash && (&existing.user, &existing.name) == (&token.user, &token.name)
         };
         if self.tokens().any(has_same_name) {
             let message = format!("user {} already has a token {:?}", token.user, token.name);
@@ -286,7 +287,8 @@ impl AccessTable {
 
 /// Returns an upper bound on the encoded size of a user.
 pub(super) fn user_bytes(name: &UserName, user: &User) -> usize {
-    let verifiers = crate::security::Mechanism::ALL.map(|it| user.password.verifier(it));
+    let verifiers =
+        crate::security::Mechanism::ALL.map(|mechanism| user.password.verifier(mechanism));
     let verifiers: usize =
         verifiers.into_iter().flatten().map(crate::security::Verifier::bytes).sum();
     let roles: usize = user.roles.iter().map(|role| role.len() + NUMBER_BYTES_MAX).sum();

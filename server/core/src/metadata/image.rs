@@ -544,7 +544,9 @@ impl Image {
             Command::SetBrokerState { broker, state } => self.set_state(broker, state)?,
             Command::RemoveBroker { broker } => self.remove_broker(broker)?,
             Command::Recover { lost, survivors } => self.recover(&lost, survivors)?,
-            Command::SetUser { name, user } => self.change_access(|it| it.set_user(name, user))?,
+            Command::SetUser { name, user } => {
+                self.change_access(|access| access.set_user(name, user))?
+            }
             Command::DeleteUser { name, at_ms } => {
                 self.change_access(|access| access.delete_user(name, at_ms))?
             }

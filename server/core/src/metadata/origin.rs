@@ -180,7 +180,7 @@ impl Origins {
                 }
             },
             OriginChange::RecordEpochs { topic, session, epochs } => {
-                let origin = self.0.get_mut(&topic).filter(|it| it.is_claimed_by(session));
+                let origin = self.0.get_mut(&topic).filter(|origin| origin.is_claimed_by(session));
                 let Some(origin) = origin else {
                     return conflict("this session no longer holds the claim on the topic");
                 };
@@ -188,7 +188,7 @@ impl Origins {
                 Ok(true)
             }
             OriginChange::Release { session } => {
-                let claimed = self.0.values_mut().filter(|it| it.is_claimed_by(session));
+                let claimed = self.0.values_mut().filter(|origin| origin.is_claimed_by(session));
                 Ok(claimed.map(|it| Arc::make_mut(it).state = CopyState::Released).count() > 0)
             }
             OriginChange::AdmitWriters { topic, session } => {
@@ -211,7 +211,7 @@ impl Origins {
     /// Puts a topic into a state that admits all writers. Its epochs no longer describe its end, so
     /// they are dropped.
     fn admit_writers(&mut self, topic: Uuid, state: CopyState) -> bool {
-        let Some(origin) = self.0.get_mut(&topic).filter(|it| it.state != state) else {
+        let Some(origin) = self.0.get_mut(&topic).filter(|origin| origin.state != state) else {
             return false;
         };
         let origin = Arc::make_mut(origin);

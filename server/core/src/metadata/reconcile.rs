@@ -73,7 +73,8 @@ impl Plan {
         local: &LocalReplicas,
         command_tuning: Tuning,
     ) -> Self {
-        let partitions = changed_topics(previous, image).into_iter().flat_map(|it| &it.partitions);
+        let partitions =
+            changed_topics(previous, image).into_iter().flat_map(|topic| &topic.partitions);
         // Include the previous coordinators, because a recreated coordinator has a new group id.
         let placements = partitions.chain(&previous.coordinators);
         let not_open =
@@ -171,7 +172,7 @@ fn changed_topics<'a>(previous: &'a Image, image: &'a Image) -> Vec<&'a Topic> {
     let mut earlier = previous.topics().peekable();
     for (name, topic) in image.topics() {
         let is_same = |(_, old): &(_, &Arc<Topic>)| Arc::ptr_eq(old, topic);
-        while let Some((_, old)) = earlier.next_if(|it| !is_same(it) && it.0 <= name) {
+        while let Some((_, old)) = earlier.next_if(|entry| !is_same(entry) && entry.0 <= name) {
             changed.push(&**old);
         }
         if earlier.next_if(is_same).is_none() {

@@ -150,7 +150,7 @@ mod tests {
         let late = advance(&mut location, Some(first));
         let third = advance(&mut location, Some(first));
         let fourth = advance(&mut location, Some(third));
-        let owned = [first, late, third, fourth].map(|it| location.owns(Some(it)));
+        let owned = [first, late, third, fourth].map(|generation| location.owns(Some(generation)));
         assert_eq!((owned, location.owns(None)), ([false, true, true, true], false));
 
         assert!(!clone.owns(Some(late)));
@@ -165,7 +165,7 @@ mod tests {
             let next = Generation { number: 1, token: Uuid::new_v4() };
             LocationChange::Advance { after: 0, base: None, next }
         });
-        let results = [first.clone(), second, first].map(|it| location.apply(it));
+        let results = [first.clone(), second, first].map(|change| location.apply(change));
         assert_eq!(results, [Ok(true), Err(Refusal::Stale), Ok(false)]);
     }
 }

@@ -348,7 +348,8 @@ impl Counter<'_> {
 
     fn known_total(&self, stretch: &Range<u64>) -> io::Result<Option<u64>> {
         let cache = self.counts.0.lock();
-        if let Some((_, total)) = cache.totals.get(&stretch.end).filter(|it| it.0 == stretch.start)
+        if let Some((_, total)) =
+            cache.totals.get(&stretch.end).filter(|(start, _)| *start == stretch.start)
         {
             return Ok(Some(*total));
         }

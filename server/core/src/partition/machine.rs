@@ -103,7 +103,8 @@ pub fn encode_queue_command(command: QueueCommand) -> Vec<u8> {
 pub(super) fn transactions_in(
     state: &[u8],
 ) -> io::Result<(Vec<OpenTransaction>, TransactionSpans)> {
-    Checkpoint::decode(state).map(|it| (it.transactions.open, it.copied.spans))
+    Checkpoint::decode(state)
+        .map(|checkpoint| (checkpoint.transactions.open, checkpoint.copied.spans))
 }
 
 /// The state machine of a partition, which tracks producer state, compaction decisions,

@@ -222,10 +222,13 @@ impl Partition {
         suffices: &(dyn Fn(&Range<u64>, &Summary) -> bool + Sync),
     ) -> Result<Stretch, PartitionReadError> {
         if let Piece::Object(entry) = tier.piece_at(offset) {
-            let summarized = |it: &Object| {
-                let is_enough =
-                    suffices(&it.offsets(), &it.summary) && tier.is_intact(&it.offsets());
-                is_enough.then_some(Stretch::Summarized { end: it.name.next, summary: it.summary })
+            let summarized = |object: &Object| {
+                let is_enough = suffices(&object.offsets(), &object.summary)
+                    && tier.is_intact(&object.offsets());
+                is_enough.then_some(Stretch::Summarized {
+                    end: object.name.next,
+                    summary: object.summary,
+                })
             };
             if let Some(stretch) = summarized(&entry) {
                 return Ok(stretch);
@@ -349,7 +352,8 @@ impl Loaded {
             Isolation::Committed => AbortedSet::new(&self.index.aborted_in(offsets)),
             Isolation::Uncommitted => AbortedSet::default(),
         };
-        let visible = self.batches_from(offsets.start).iter().filter(|it| !aborted.has_batch(it));
+        let visible =
+            self.batches_from(offsets.start).iter().filter(|batch| !aborted.has_batch(batch));
         visible.map(|batch| records_within(batch, offsets)).sum()
     }
 }

@@ -67,7 +67,7 @@ fn entries_of(steps: &[Step]) -> Vec<(EntryKind, Bytes)> {
     for step in steps.iter().copied().chain(ends) {
         let (index, offset) = (to_u64(entries.len()), to_u64(batches.len()));
         let mut batch_of = |id| {
-            let sequence = sequences.entry(id).and_modify(|it| *it += 1).or_insert(0);
+            let sequence = sequences.entry(id).and_modify(|sequence| *sequence += 1).or_insert(0);
             RecordBatch::build(&[Record::default()], Compression::None)
                 .with_producer(id, 0, *sequence)
         };

@@ -231,7 +231,7 @@ impl PartitionTransactions {
                 .copied()
                 .take(2)
                 .chain(copied)
-                .filter(|it| *it != own)
+                .filter(|first| *first != own)
                 .min()
         });
         drop(applied);
@@ -468,8 +468,10 @@ mod tests {
             valid,
             PartitionTransactions::check_invariants,
             &[
-                ("t does not hold back", |it| it.applied.lock().first_offsets.clear()),
-                ("for 0 transactions", |it| it.applied.lock().open.clear()),
+                ("t does not hold back", |transactions| {
+                    transactions.applied.lock().first_offsets.clear();
+                }),
+                ("for 0 transactions", |transactions| transactions.applied.lock().open.clear()),
             ],
         );
     }

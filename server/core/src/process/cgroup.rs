@@ -75,7 +75,7 @@ mod tests {
                 [vec![("/proc/self/cgroup", groups), ("/proc/self/mountinfo", mounts)], files]
                     .concat();
             let read = |path: &Path| {
-                all.iter().find(|(name, _)| Path::new(name) == path).map(|it| it.1.to_owned())
+                all.iter().find(|(name, _)| Path::new(name) == path).map(|file| file.1.to_owned())
             };
             assert_eq!(memory_limit(read), expected, "{all:?}");
         }

@@ -345,7 +345,7 @@ impl ProducerStateManager {
         let inner = self.lock();
         let in_flight = || Stamp::of(&inner.pending.get(&id)?.in_flight.front()?.batch);
         match inner.table.stamp_of(id).or_else(in_flight) {
-            None => Ok(self.find_archived(batch)?.and_then(|it| it.stamp())),
+            None => Ok(self.find_archived(batch)?.and_then(|archived| archived.stamp())),
             stamp => Ok(stamp),
         }
     }

@@ -90,7 +90,7 @@ fn the_state_of_a_job_does_not_depend_on_whether_it_was_read() {
 
 #[test]
 fn a_new_job_does_not_wait_for_all_due_ones() {
-    let mut log = Log((0..5000).map(|it| (0, Some(100 + it * 7919 % 100))).collect());
+    let mut log = Log((0..5000).map(|offset| (0, Some(100 + offset * 7919 % 100))).collect());
     let mut queue = queue(&[]);
     log.look_ahead(&mut queue);
     advance(&mut queue, 200);

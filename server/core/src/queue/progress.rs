@@ -524,18 +524,18 @@ mod tests {
             valid,
             Progress::check_invariants,
             &[
-                ("unread record 5", |it| it.next = 5),
-                ("unread record 7", |it| it.failed.insert(6..8, Failed::Dead)),
-                ("record 5 is both", |it| it.failed.insert(5..6, Failed::Redriven)),
-                ("record 4 has a cause of death", |it| {
+                ("unread record 5", |progress| progress.next = 5),
+                ("unread record 7", |progress| progress.failed.insert(6..8, Failed::Dead)),
+                ("record 5 is both", |progress| progress.failed.insert(5..6, Failed::Redriven)),
+                ("record 4 has a cause of death", |progress| {
                     let death = Death { at_ms: 0, deliveries: 1, cause: "rejected".into() };
-                    it.extension.deaths.insert(4, death);
+                    progress.extension.deaths.insert(4, death);
                 }),
-                ("record 5 is unfinished although", |it| {
-                    it.jobs.marks.set(5, 1, Mark::Cancelled);
+                ("record 5 is unfinished although", |progress| {
+                    progress.jobs.marks.set(5, 1, Mark::Cancelled);
                 }),
-                ("record 6 has a turn", |it| {
-                    it.jobs.turns.insert(6, Turn { position: 7, due_ms: 1 });
+                ("record 6 has a turn", |progress| {
+                    progress.jobs.turns.insert(6, Turn { position: 7, due_ms: 1 });
                 }),
             ],
         );

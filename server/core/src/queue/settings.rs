@@ -163,7 +163,7 @@ impl QueueSetting {
             }
             SettingType::InitialOffset => [value.to_owned(), lowercase]
                 .into_iter()
-                .find(|it| it.parse::<InitialOffset>().is_ok()),
+                .find(|spelling| spelling.parse::<InitialOffset>().is_ok()),
             SettingType::Fixed => (lowercase == self.default).then_some(lowercase),
         };
         canonical.ok_or_else(|| {

@@ -52,8 +52,13 @@ impl Progress {
         let totals = progress.totals;
         let is_in_range = [progress.next, totals.acknowledged, totals.dead, totals.expired]
             .iter()
-            .all(|it| *it <= NUMBER_MAX)
-            && progress.jobs.marks.0.keys().all(|it| *it <= NUMBER_MAX && *it == word_start(*it))
+            .all(|number| *number <= NUMBER_MAX)
+            && progress
+                .jobs
+                .marks
+                .0
+                .keys()
+                .all(|start| *start <= NUMBER_MAX && *start == word_start(*start))
             && progress.extension.deaths.values().all(|death| death.cause.len() <= CAUSE_BYTES_MAX);
         if !is_in_range {
             return Err(invalid(&"a value is out of range"));

@@ -70,7 +70,7 @@ impl FromStr for KeyVersion {
 
     fn from_str(text: &str) -> Result<Self, Error> {
         let tag = text.strip_prefix("W/").unwrap_or(text);
-        let bare = tag.strip_prefix('"').and_then(|it| it.strip_suffix('"')).unwrap_or(text);
+        let bare = tag.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(text);
         let parse = || {
             let (tag, rest) = bare.split_once('.')?;
             let (partition, offset) = rest.split_once('.')?;

@@ -228,7 +228,8 @@ impl KeyIndex {
         let Some((first, last)) = inputs.first().zip(inputs.last()) else { return Ok(()) };
         let mut coverage = last.coverage().clone();
         coverage.offsets.start = first.coverage().offsets.start.max(log_start);
-        let entries = merged(inputs)?.filter(|it| !it.as_ref().is_ok_and(|it| it.1 < log_start));
+        let entries = merged(inputs)?
+            .filter(|result| !result.as_ref().is_ok_and(|(_, offset)| *offset < log_start));
         let run = Arc::new(Run::write(&self.dir, coverage, entries, self.budget.fences_max())?);
         self.change(|parts| drop(Arc::make_mut(&mut parts.runs).splice(start..runs.len(), [run])));
         remove_all(inputs);
@@ -287,7 +288,8 @@ fn longest_chain(runs: &[&Coverage], log_start: u64) -> Vec<usize> {
             all.filter(|(_, it)| (it.seed, it.offsets.start) == (last.seed, last.offsets.end));
         next.filter(|(_, it)| !it.offsets.is_empty()).max_by_key(|(_, it)| it.offsets.end)
     };
-    let firsts = runs.iter().copied().enumerate().filter(|(_, it)| it.offsets.contains(&log_start));
+    let firsts =
+        runs.iter().copied().enumerate().filter(|(_, run)| run.offsets.contains(&log_start));
     let chains = firsts.map(|first| std::iter::successors(Some(first), successor).collect());
     let reach = |chain: &Vec<(usize, &Coverage)>| {
         (chain.last().map(|(_, it)| it.offsets.end), Reverse(chain.len()))

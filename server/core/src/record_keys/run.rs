@@ -287,14 +287,18 @@ mod tests {
     fn a_run_finds_what_a_scan_finds() {
         let dir = tempfile::tempdir().unwrap();
         for (count, fences_max) in [(0, 4), (1, 4), (255, 4), (256, 1), (8160, 3), (20_000, 4096)] {
-            let mut entries: Vec<Entry> = (0..count).map(|it| (it * it % 23 * 2, it)).collect();
+            let mut entries: Vec<Entry> =
+                (0..count).map(|offset| (offset * offset % 23 * 2, offset)).collect();
             entries.sort_unstable();
             let run = write(dir.path(), &entries, fences_max);
             assert!(run.footer.fences.len() <= fences_max);
             assert_eq!(run.entries().map(Result::unwrap).collect::<Vec<_>>(), entries);
-            for (hash, offsets) in (0..48).flat_map(|it| [(it, 0..u64::MAX), (it, 100..7000)]) {
-                let matching = entries.iter().filter(|it| it.0 == hash && offsets.contains(&it.1));
-                let all: Vec<u64> = matching.map(|it| it.1).collect();
+            for (hash, offsets) in (0..48).flat_map(|hash| [(hash, 0..u64::MAX), (hash, 100..7000)])
+            {
+                let matching = entries
+                    .iter()
+                    .filter(|(stored, offset)| *stored == hash && offsets.contains(offset));
+                let all: Vec<u64> = matching.map(|(_, offset)| *offset).collect();
                 let find =
                     |order, limit| run.find((hash, &offsets), order, limit, Access::Blocking);
                 assert_eq!(find(Order::Oldest, usize::MAX).unwrap(), all);
@@ -307,7 +311,7 @@ mod tests {
     #[test]
     fn any_damaged_byte_is_detected() {
         let dir = tempfile::tempdir().unwrap();
-        let entries: Vec<Entry> = (0..300).map(|it| (it, it)).collect();
+        let entries: Vec<Entry> = (0..300).map(|offset| (offset, offset)).collect();
         let path = write(dir.path(), &entries, 4).path;
         let intact = std::fs::read(&path).unwrap();
         for at in (0..intact.len()).rev().step_by(3) {

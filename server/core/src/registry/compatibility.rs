@@ -142,11 +142,12 @@ impl<'a> Candidate<'a> {
                 )));
             }
             let earlier = Resolved::new(self.catalog, schema, &mut parsed_bytes)
-                .and_then(|it| it.definition())
+                .and_then(|resolved| resolved.definition())
                 .map_err(|error| failed(Error::from(error).message))?;
             let mut compare = |reader: &Definition, writer: &Definition, direction: String| {
-                let found =
-                    reader.can_read(writer, &mut budget).map_err(|it| failed(it.to_string()))?;
+                let found = reader
+                    .can_read(writer, &mut budget)
+                    .map_err(|error| failed(error.to_string()))?;
                 reasons.extend(found.iter().map(|reason| format!("{direction}: {reason}")));
                 Ok::<_, RegistryError>(())
             };

@@ -133,7 +133,9 @@ impl Content {
 
     /// Returns the memory that the texts and references take.
     pub fn bytes(&self) -> usize {
-        let reference = |it: &SchemaReference| size_of_val(it) + it.name.len() + it.subject.len();
+        let reference = |reference: &SchemaReference| {
+            size_of_val(reference) + reference.name.len() + reference.subject.len()
+        };
         let references: usize = self.references.iter().map(reference).sum();
         let extras: usize = self.metadata.iter().chain(&self.rule_set).map(String::len).sum();
         self.text.len() + references + extras

@@ -63,7 +63,9 @@ impl Catalog {
         versions: &[&'a Version],
         tolerance: Tolerance,
     ) -> Vec<Vec<&'a Version>> {
-        let extras = |it: &Content| [&it.metadata, &it.rule_set].map(|it| Extra::of(it.as_ref()));
+        let extras = |content: &Content| {
+            [&content.metadata, &content.rule_set].map(|extra| Extra::of(extra.as_ref()))
+        };
         let latest = self.versions(subject, Deleted::Exclude).next_back();
         let mut inheriting = Content { text: String::new(), ..request.clone() };
         inheriting.inherit(latest.map(|it| &it.schema.content));
@@ -118,29 +120,29 @@ impl<'a> Candidate<'a> {
             of_type.find(|version| test(&version.schema)).copied()
         };
         let fingerprint = own.fingerprint();
-        first(&mut |it| has_text(&it.content, own))
+        first(&mut |stored| has_text(&stored.content, own))
             .or_else(|| {
-                first(&mut |it| {
-                    it.fingerprint == fingerprint && it.content.references == own.references
+                first(&mut |stored| {
+                    stored.fingerprint == fingerprint && stored.content.references == own.references
                 })
             })
             .or_else(|| {
                 let inlined =
                     self.inlined_fingerprint(own, &mut 0).filter(|_| own.references.is_empty())?;
-                first(&mut |it| {
-                    !it.content.references.is_empty()
-                        && self.inlined_fingerprint(&it.content, parsed_bytes) == Some(inlined)
+                first(&mut |stored| {
+                    !stored.content.references.is_empty()
+                        && self.inlined_fingerprint(&stored.content, parsed_bytes) == Some(inlined)
                 })
             })
             .or_else(|| {
                 // Confluent's registry prints a descriptor in its own way.
                 let is_reprinted = |it: &StoredSchema| self.is_descriptor && it.is_foreign;
                 let normalized = self.definition.normalized_fingerprint();
-                first(&mut |it| {
-                    (tolerance >= Tolerance::Normalized || is_reprinted(it))
-                        && self
-                            .resolve_alike(it, parsed_bytes)
-                            .is_some_and(|it| it.normalized_fingerprint() == Some(normalized))
+                first(&mut |stored| {
+                    (tolerance >= Tolerance::Normalized || is_reprinted(stored))
+                        && self.resolve_alike(stored, parsed_bytes).is_some_and(|definition| {
+                            definition.normalized_fingerprint() == Some(normalized)
+                        })
                 })
             })
             .or_else(|| {
@@ -148,9 +150,11 @@ impl<'a> Candidate<'a> {
                     return None;
                 }
                 let plain = self.definition.fingerprint_without_custom_options()?;
-                first(&mut |it| {
-                    let stored =
-                        it.is_foreign.then(|| self.resolve_alike(it, parsed_bytes)).flatten();
+                first(&mut |schema| {
+                    let stored = schema
+                        .is_foreign
+                        .then(|| self.resolve_alike(schema, parsed_bytes))
+                        .flatten();
                     stored.and_then(|it| it.definition().ok()?.fingerprint_without_custom_options())
                         == Some(plain)
                 })
@@ -163,8 +167,8 @@ impl<'a> Candidate<'a> {
         stored: &'s StoredSchema,
         parsed_bytes: &mut usize,
     ) -> Option<Resolved<'s>> {
-        let [own, other] =
-            [&self.content, &stored.content].map(|it| BTreeSet::from_iter(&it.references));
+        let [own, other] = [&self.content, &stored.content]
+            .map(|content| BTreeSet::from_iter(&content.references));
         let is_comparable = own == other && *parsed_bytes <= COMPARED_BYTES_MAX;
         is_comparable.then(|| Resolved::new(self.catalog, stored, parsed_bytes).ok())?
     }

@@ -120,7 +120,7 @@ impl Record {
         let Key { keytype, subject, version, .. } =
             serde_json::from_slice(key).map_err(UnknownRecord::Key)?;
         let subject =
-            subject.as_deref().map(plain_subject).transpose()?.filter(|it| !it.is_empty());
+            subject.as_deref().map(plain_subject).transpose()?.filter(|name| !name.is_empty());
         Ok(match keytype {
             KeyType::Schema => match (parse_value::<SchemaValue>(value)?, subject.zip(version)) {
                 (Some(value), _) => Some(value.into_record()?),
@@ -128,19 +128,21 @@ impl Record {
                 (None, None) => return Err(UnknownRecord::IncompleteKey),
             },
             KeyType::DeleteSubject => match parse_value::<DeleteSubjectValue>(value)? {
-                Some(it) => Some(Self::DeleteSubject {
-                    subject: plain_subject(&it.subject)?,
-                    up_to: it.version,
+                Some(deletion) => Some(Self::DeleteSubject {
+                    subject: plain_subject(&deletion.subject)?,
+                    up_to: deletion.version,
                 }),
                 None => None,
             },
             KeyType::Config => {
-                let config = parse_value::<ConfigValue>(value)?
-                    .map(|it| Config { level: it.compatibility_level, normalize: it.normalize });
+                let config = parse_value::<ConfigValue>(value)?.map(|parsed| Config {
+                    level: parsed.compatibility_level,
+                    normalize: parsed.normalize,
+                });
                 Some(Self::Config { subject, config })
             }
             KeyType::Mode => {
-                let mode = parse_value::<ModeValue>(value)?.map(|it| it.mode);
+                let mode = parse_value::<ModeValue>(value)?.map(|parsed| parsed.mode);
                 Some(Self::Mode { subject, mode })
             }
             KeyType::Noop | KeyType::ClearSubject => None,
@@ -173,7 +175,7 @@ impl Record {
                     guid: (!schema.lacks_guid).then_some(schema.guid),
                     md5: schema.is_foreign.then(|| BASE64_STANDARD.encode(schema.computed_guid)),
                     schema_type: schema_type.unless_default(),
-                    references: Some(references.clone()).filter(|it| !it.is_empty()),
+                    references: Some(references.clone()).filter(|list| !list.is_empty()),
                     metadata: metadata.as_ref().and_then(|json| json.parse().ok()),
                     rule_set: rule_set.as_ref().and_then(|json| json.parse().ok()),
                     schema: text.clone(),

@@ -133,7 +133,7 @@ impl Registration {
         let current = catalog.schema(SchemaId::Number(id));
         // The versions that a removed schema referenced may have been replaced since.
         let is_comparable = current.is_some() || content.references.is_empty();
-        if catalog.identity_of(id).is_some_and(|it| it != identity || !is_comparable) {
+        if catalog.identity_of(id).is_some_and(|known| known != identity || !is_comparable) {
             return Err(Code::NotPermitted.with(format!(
                 "Id {id} was assigned before; an id is not reused, even after a permanent deletion"
             )));

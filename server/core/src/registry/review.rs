@@ -33,7 +33,8 @@ impl Review {
         let text = |name| fields.get(name).and_then(Value::as_str);
         let key = key.unwrap_or_default().to_vec();
         self.skipped.remove(&key);
-        let context_subject = text("subject").filter(|it| default_context_subject(it).is_err());
+        let context_subject =
+            text("subject").filter(|subject| default_context_subject(subject).is_err());
         match (text("keytype"), context_subject, replayed) {
             (Some("SCHEMA"), Some(subject), _) => {
                 let number = fields.get("version").and_then(Value::as_i64).unwrap_or_default();
@@ -73,7 +74,7 @@ impl Review {
     /// Describes the schemas whose records could not be decoded here. This call parses every
     /// schema.
     pub fn lost_schemas(&self) -> Vec<String> {
-        let subjects: BTreeSet<&String> = self.in_contexts.iter().map(|it| &it.0).collect();
+        let subjects: BTreeSet<&String> = self.in_contexts.iter().map(|entry| &entry.0).collect();
         let mut lost: Vec<String> = subjects
             .iter()
             .map(|it| format!("subject {it:?} is in a context, and contexts are not supported"))

@@ -117,7 +117,8 @@ fn a_stored_version_is_compiled_once_and_not_parsed_for_later_lookups() {
     }
     let absent = version(99).content;
     // Each later registration parses a version once, and the first lookup parses the latest.
-    let expected: Vec<(usize, usize)> = (1..20).rev().chain([1]).map(|it| (it, 1)).collect();
+    let expected: Vec<(usize, usize)> =
+        (1..20).rev().chain([1]).map(|parses| (parses, 1)).collect();
     for _ in 0..2 {
         assert!(catalog.look_up("s", &absent, Deleted::Exclude).unwrap().is_none());
         let versions = catalog.versions("s", Deleted::Exclude);

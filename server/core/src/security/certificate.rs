@@ -200,8 +200,8 @@ impl CertificateAuthority {
     pub fn read(files: &IssuedCertificate) -> Result<Self, PkiError> {
         let key = KeyPair::from_pem(&files.key).map_err(PkiError::InvalidAuthority)?;
         let has_key = |der: &CertificateDer<'_>| {
-            parse_x509_certificate(der).is_ok_and(|(_, it)| {
-                *it.public_key().subject_public_key.data == *key.public_key_raw()
+            parse_x509_certificate(der).is_ok_and(|(_, certificate)| {
+                *certificate.public_key().subject_public_key.data == *key.public_key_raw()
             })
         };
         let bundle: Result<Vec<_>, _> =

@@ -175,8 +175,8 @@ impl ClusterFolder {
     /// Returns the files with the latest certificate of each user and node.
     fn holder_files(&self) -> io::Result<Vec<PathBuf>> {
         let mut paths = files::certificate_files(&self.path)?;
-        paths.retain(|it| {
-            it.file_name().is_some_and(|name| name.to_string_lossy().starts_with(USER_PREFIX))
+        paths.retain(|path| {
+            path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(USER_PREFIX))
         });
         paths.extend(self.node_dirs()?.iter().map(|dir| dir.join(CERTIFICATE)));
         Ok(paths)

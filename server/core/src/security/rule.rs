@@ -249,7 +249,8 @@ impl Rule {
 
     /// Returns whether the ACL applies to clients that connect from `host`.
     pub fn covers(&self, host: IpAddr) -> bool {
-        self.host == WILDCARD || Network::parse(&self.host).is_some_and(|it| it.contains(host))
+        self.host == WILDCARD
+            || Network::parse(&self.host).is_some_and(|network| network.contains(host))
     }
 
     /// Returns whether this is an allow ACL.

@@ -192,7 +192,8 @@ impl Password {
     pub fn export(&self) -> Vec<String> {
         let export = |mechanism: Mechanism| {
             let Verifier { iterations, salt, stored_key, server_key } = self.verifier(mechanism)?;
-            let [salt, stored, server] = [salt, stored_key, server_key].map(|it| BASE64.encode(it));
+            let [salt, stored, server] =
+                [salt, stored_key, server_key].map(|bytes| BASE64.encode(bytes));
             Some(format!("{}${iterations}:{salt}${stored}:{server}", mechanism.name()))
         };
         Mechanism::ALL.into_iter().filter_map(export).collect()
@@ -203,8 +204,10 @@ impl Password {
         let parse = |text: &str| {
             let parts: Vec<&str> = text.splitn(5, ['$', ':']).collect();
             let [name, iterations, salt, stored, server] = parts.as_slice() else { return None };
-            let mechanism = Mechanism::ALL.into_iter().find(|it| it.name() == *name)?;
-            let [salt, stored, server] = [salt, stored, server].map(|it| BASE64.decode(it).ok());
+            let mechanism =
+                Mechanism::ALL.into_iter().find(|mechanism| mechanism.name() == *name)?;
+            let [salt, stored, server] =
+                [salt, stored, server].map(|text| BASE64.decode(text).ok());
             let iterations = iterations.parse().ok()?;
             let salt = salt?;
             let stored_key = stored?;

@@ -23,7 +23,11 @@ pub fn escape_line(text: &str) -> Cow<'_, str> {
 
 /// Escapes text that may contain line feeds and tabs.
 pub fn escape_text(text: &str) -> Cow<'_, str> {
-    replace(text, |it| is_unsafe(it) && !matches!(it, '\n' | '\t'), push_escape)
+    replace(
+        text,
+        |character| is_unsafe(character) && !matches!(character, '\n' | '\t'),
+        push_escape,
+    )
 }
 
 /// Escapes serialized JSON without changing its value. JSON serializers already escape the C0
@@ -31,8 +35,11 @@ pub fn escape_text(text: &str) -> Cow<'_, str> {
 pub fn escape_json(json: &str) -> Cow<'_, str> {
     replace(
         json,
-        |it| it >= '\x7f' && is_unsafe(it),
-        |out, it| write!(out, "\\u{:04x}", u32::from(it)).expect("writing to a String cannot fail"),
+        |character| character >= '\x7f' && is_unsafe(character),
+        |out, character| {
+            write!(out, "\\u{:04x}", u32::from(character))
+                .expect("writing to a String cannot fail");
+        },
     )
 }
 
@@ -53,8 +60,10 @@ pub fn escape_reversibly(bytes: &[u8]) -> String {
     let mut escaped = escape_bytes(bytes, |text| {
         replace(
             text,
-            |it| it == '\\' || is_unsafe(it),
-            |out, it| out.extend(it.to_string().as_bytes().escape_ascii().map(char::from)),
+            |character| character == '\\' || is_unsafe(character),
+            |out, character| {
+                out.extend(character.to_string().as_bytes().escape_ascii().map(char::from));
+            },
         )
     });
     if escaped.starts_with(' ') {

@@ -118,14 +118,14 @@ impl ManifestListing {
     pub fn of<'a>(paths: impl IntoIterator<Item = &'a str>) -> Self {
         let mut listing = Self::default();
         for file in paths.into_iter().filter_map(|path| path.rsplit('/').next()) {
-            let numbers: Vec<u64> = file.split('.').map_while(|it| it.parse().ok()).collect();
+            let numbers: Vec<u64> = file.split('.').map_while(|part| part.parse().ok()).collect();
             if let [revision, serial, term] = *numbers {
                 let name = ManifestName { revision, serial, term };
                 listing.names.extend((name.to_string() == file).then_some(name));
             } else if let [first, last] = *numbers {
                 listing
                     .abandoned
-                    .extend(Some(first..=last).filter(|it| abandoned_file(it) == file));
+                    .extend(Some(first..=last).filter(|range| abandoned_file(range) == file));
             }
         }
         listing.names.sort_unstable();

@@ -35,7 +35,8 @@ impl Tier {
         // Do not page out the objects that retention and eviction reach next, because they would be
         // paged in again at once.
         let parts = [self.objects.get(size..evicted_at), self.objects.get(evicted_at + size..)];
-        let mut runs = parts.into_iter().flatten().flat_map(|it| it.split(|it| it.page.is_some()));
+        let mut runs =
+            parts.into_iter().flatten().flat_map(|part| part.split(|object| object.page.is_some()));
         runs.find_map(|run| run.get(..size)).map(Paging::Out)
     }
 

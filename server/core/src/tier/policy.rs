@@ -138,7 +138,8 @@ mod tests {
     fn records_in_both_tiers_count_once() {
         let active = segments([45]).pop();
         let (sealed, active) = tier_with([10, 20]).extent_with(5, &segments([15, 25, 35]), active);
-        let parts = sealed.iter().chain(&active).map(|it| (it.marker.next_offset.get(), it.bytes));
+        let parts =
+            sealed.iter().chain(&active).map(|end| (end.marker.next_offset.get(), end.bytes));
         assert!(parts.eq([(10, 100), (20, 100), (25, 0), (35, 100), (45, 100)]));
     }
 

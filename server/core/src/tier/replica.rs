@@ -82,7 +82,11 @@ impl ReplicaTier {
         if failures.len() > UNREADABLE_MAX {
             // Drop the failure with the fewest checks, so that an outage does not displace the
             // objects that are known to be at fault.
-            let weakest = failures.iter().rev().min_by_key(|(_, it)| it.checks).map(|it| *it.0);
+            let weakest = failures
+                .iter()
+                .rev()
+                .min_by_key(|(_, failure)| failure.checks)
+                .map(|(start, _)| *start);
             failures.retain(|first, _| Some(*first) != weakest);
             return false;
         }
@@ -93,7 +97,8 @@ impl ReplicaTier {
     /// if the failure is reported from now on.
     pub fn confirm_failure(&self, offset: u64) -> Option<String> {
         let mut failures = self.failures.lock();
-        let (_, failure) = failures.range_mut(..=offset).rfind(|(_, it)| offset < it.end)?;
+        let (_, failure) =
+            failures.range_mut(..=offset).rfind(|(_, failure)| offset < failure.end)?;
         failure.checks = failure.checks.saturating_add(1);
         (failure.checks == REPORTED_FAILURES).then(|| failure.reason.clone())
     }

@@ -228,7 +228,8 @@ impl Tier {
     }
 
     pub(crate) fn extension(&self) -> TierExtension {
-        let pages = self.objects.iter().enumerate().filter_map(|(at, it)| Some((at, it.page?)));
+        let pages =
+            self.objects.iter().enumerate().filter_map(|(at, object)| Some((at, object.page?)));
         TierExtension { uploads_below: self.uploads_below, pages: pages.collect() }
     }
 
@@ -281,7 +282,7 @@ impl Tier {
         if let Some(discarded) = self.discarded.iter().find(|it| it.contains(&offset)) {
             return Piece::Discarded { end: discarded.end };
         }
-        let object = self.objects_from(offset).first().filter(|it| it.name.first <= offset);
+        let object = self.objects_from(offset).first().filter(|object| object.name.first <= offset);
         object.copied().map_or(Piece::Unlisted, Piece::Object)
     }
 
@@ -316,7 +317,11 @@ impl Tier {
     pub fn is_garbage(&self, name: &ObjectName, paged: &[Object], term: u64) -> bool {
         let listed = self.objects_from(name.first).first();
         let in_page = paged.get(paged.partition_point(|it| it.name.next <= name.first));
-        if listed.into_iter().chain(in_page).any(|it| it.name == *name && self.needs(it)) {
+        if listed
+            .into_iter()
+            .chain(in_page)
+            .any(|object| object.name == *name && self.needs(object))
+        {
             return false;
         }
         if planted!(SweepStateFirst) {

@@ -24,7 +24,9 @@ impl AbortedSet {
         Self(
             aborted
                 .iter()
-                .map(|it| ((it.producer_id, it.marker_offset), it.first_offset))
+                .map(|transaction| {
+                    ((transaction.producer_id, transaction.marker_offset), transaction.first_offset)
+                })
                 .collect(),
         )
     }

@@ -60,7 +60,7 @@ impl BodyReadTracker {
             is_short
                 && timeout(DRAIN_TIMEOUT, to_bytes(rest, usize::from(DRAIN_BYTES_MAX)))
                     .await
-                    .is_ok_and(|it| it.is_ok())
+                    .is_ok_and(|drained| drained.is_ok())
         };
         if !drained.await {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));

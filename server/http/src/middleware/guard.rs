@@ -63,7 +63,8 @@ async fn handle_request(
     let is_console = request.headers().contains_key(console::CONSOLE_HEADER);
     let has_ticket = tickets::is_presented(&method, request.uri(), request.extensions());
     let event_source = EventSource::from_request(&request);
-    let is_tls = ConnectionInfo::of(request.extensions()).is_some_and(|it| it.is_tls);
+    let is_tls =
+        ConnectionInfo::of(request.extensions()).is_some_and(|connection| connection.is_tls);
     let (mut request, body_tracker) = BodyReadTracker::watch(request);
     let cluster = NamedCluster::take(&mut request, || state.broker.cluster().metadata().cluster());
     let admitted = cluster.check().and_then(|()| admit(state, &browser, &request));

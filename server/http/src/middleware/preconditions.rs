@@ -45,7 +45,7 @@ fn unsupported(method: &Method, route: &str, headers: &HeaderMap) -> Option<Head
     }
     [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE].into_iter().find(|name| {
         let mut values = headers.get_all(name).iter();
-        if EVALUATED.iter().any(|it| (&it.0, it.1, &it.2) == (method, route, name)) {
+        if EVALUATED.iter().any(|row| (&row.0, row.1, &row.2) == (method, route, name)) {
             values.count() > 1
         } else if method.is_safe() && *name == IF_NONE_MATCH {
             // A poll has no ETag, so the tags that a cache sends never match and the condition

@@ -129,7 +129,7 @@ pub(super) async fn events(
     if query.since_ms.is_none() {
         begin.extend_from_slice(&framing.preamble(&position));
     }
-    let begin = Some(begin.freeze()).filter(|it| !it.is_empty());
+    let begin = Some(begin.freeze()).filter(|bytes| !bytes.is_empty());
     let cursor = EventStreamCursor { position, unreachable: BTreeSet::new() };
     let following =
         stream::unfold((state, cursor, permit), move |(state, mut cursor, permit)| async move {

@@ -84,14 +84,18 @@ pub(super) async fn caller_permissions(
         user: (!is_anonymous).then(|| user.to_string()),
         cluster: allowed(CLUSTER_OPERATIONS, |operation| principal.may_cluster(operation)),
         any_topic: allowed(TOPIC_OPERATIONS, may_on_any_topic),
-        topic: query.topic.map(|topic| allowed(TOPIC_OPERATIONS, |it| may_on_topic(it, &topic))),
-        group: query.group.map(|group| allowed(GROUP_OPERATIONS, |it| may_on_group(it, &group))),
-        any_transactional_id: allowed(TRANSACTIONAL_ID_OPERATIONS, |it| {
-            principal.may_any_transactional_id(it)
+        topic: query
+            .topic
+            .map(|topic| allowed(TOPIC_OPERATIONS, |operation| may_on_topic(operation, &topic))),
+        group: query
+            .group
+            .map(|group| allowed(GROUP_OPERATIONS, |operation| may_on_group(operation, &group))),
+        any_transactional_id: allowed(TRANSACTIONAL_ID_OPERATIONS, |operation| {
+            principal.may_any_transactional_id(operation)
         }),
         transactional_id: query.transactional_id.map(|id| {
-            allowed(TRANSACTIONAL_ID_OPERATIONS, |it| {
-                principal.check_transactional_id(it, &id).is_ok()
+            allowed(TRANSACTIONAL_ID_OPERATIONS, |operation| {
+                principal.check_transactional_id(operation, &id).is_ok()
             })
         }),
     })

@@ -110,9 +110,9 @@ pub(super) async fn heartbeat(
             let message = format!("a report lists at most {REPORT_TOPICS_MAX} topics");
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
-        report.topics.retain(|it| {
-            TopicName::new(&it.topic).is_ok()
-                && principal.check_topic(Operation::Alter, &it.topic).is_ok()
+        report.topics.retain(|entry| {
+            TopicName::new(&entry.topic).is_ok()
+                && principal.check_topic(Operation::Alter, &entry.topic).is_ok()
         });
         let errors = report.topics.iter_mut().map(|topic| &mut topic.error);
         for error in errors.chain([&mut report.error]).flatten() {

@@ -349,7 +349,7 @@ fn digest(fetched: &Fetched, next: u64) -> u64 {
     let mut hasher = DefaultHasher::new();
     hasher.write_u64(fetched.tail.log_start);
     let is_in_page =
-        |batch: &&RecordBatch| u64::try_from(batch.base_offset()).is_ok_and(|it| it < next);
+        |batch: &&RecordBatch| u64::try_from(batch.base_offset()).is_ok_and(|base| base < next);
     for batch in fetched.batches.iter().take_while(is_in_page) {
         hasher.write(batch.bytes().get(..CRC_END).unwrap_or_default());
     }

@@ -197,7 +197,10 @@ impl FollowStreamOptions {
             .map(|fetch| FollowedPartition::open(&state, source, fetch, isolation, resets));
         let partitions = futures::future::try_join_all(opening).await?;
         notices.extend(
-            partitions.iter().zip(requested).filter_map(|(it, from)| it.reset_notice(from)),
+            partitions
+                .iter()
+                .zip(requested)
+                .filter_map(|(followed, from)| followed.reset_notice(from)),
         );
         let key_follower = keys.zip(partitions.first()).map(|(selector, first)| {
             KeyFollower::new(state.broker.keys(), first.fetch.topic.clone(), topic.id, selector)

@@ -80,10 +80,10 @@ impl HeldBack {
         held_back.truncate(EMBEDDED_MAX);
         let topics = parse_distinct(held_back.iter().map(|it| it.topic.as_str()));
         for current in find_visible(state, principal, Some(&topics)).await {
-            let is_same = |it: &&mut HeldPartition| {
-                it.topic == current.topic
-                    && it.partition == current.partition
-                    && it.last_stable_offset == current.last_stable_offset
+            let is_same = |earlier: &&mut HeldPartition| {
+                earlier.topic == current.topic
+                    && earlier.partition == current.partition
+                    && earlier.last_stable_offset == current.last_stable_offset
             };
             if let Some(earlier) = held_back.iter_mut().find(is_same) {
                 *earlier = current;

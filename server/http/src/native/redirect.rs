@@ -60,7 +60,7 @@ fn to_broker(state: &HttpState, parts: &Parts, node: NodeId) -> Option<Response>
     }
     let address = state.broker.cluster().http_address(node)?;
     let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
-    let is_tls = ConnectionInfo::of(&parts.extensions).is_some_and(|it| it.is_tls);
+    let is_tls = ConnectionInfo::of(&parts.extensions).is_some_and(|connection| connection.is_tls);
     let scheme = if is_tls { "https" } else { "http" };
     let image = state.broker.cluster().metadata();
     // Add the cluster id, so that the request is refused if the address leads to another cluster

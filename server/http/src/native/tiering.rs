@@ -121,7 +121,8 @@ pub(super) async fn status(
     };
     if let Some(name) = query.topic.as_deref() {
         let image = state.broker.cluster().metadata();
-        let is_tiered = image.topic(&TopicName::new(name)?).is_ok_and(|it| it.settings.is_tiered());
+        let is_tiered =
+            image.topic(&TopicName::new(name)?).is_ok_and(|topic| topic.settings.is_tiered());
         if !is_tiered || !is_selected(name) {
             return Ok(Json(view));
         }

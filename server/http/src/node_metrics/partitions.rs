@@ -13,15 +13,19 @@ use std::fmt;
 type PartitionMetricSpec = (&'static str, &'static str, fn(&LedPartition) -> u64);
 
 const METRICS: [PartitionMetricSpec; 5] = [
-    ("partition_log_start_offset", "The first offset that can be read", |it| it.log_start),
-    ("partition_high_watermark", "The offset after the last committed record", |it| {
-        it.high_watermark
+    ("partition_log_start_offset", "The first offset that can be read", |partition| {
+        partition.log_start
     }),
-    ("partition_leader_epoch", "The leader epoch (Raft term) of the partition", |it| {
-        it.leader_epoch
+    ("partition_high_watermark", "The offset after the last committed record", |partition| {
+        partition.high_watermark
     }),
-    ("partition_replicas", "Replicas of the partition", |it| it.replicas),
-    ("partition_in_sync_replicas", "In-sync replicas of the partition", |it| it.in_sync),
+    ("partition_leader_epoch", "The leader epoch (Raft term) of the partition", |partition| {
+        partition.leader_epoch
+    }),
+    ("partition_replicas", "Replicas of the partition", |partition| partition.replicas),
+    ("partition_in_sync_replicas", "In-sync replicas of the partition", |partition| {
+        partition.in_sync
+    }),
 ];
 
 #[derive(Debug)]

@@ -18,47 +18,51 @@ const QUEUE_SERIES_MAX: usize = 1000;
 type QueueMetricSpec = (&'static str, &'static str, fn(&LocalQueue<'_>) -> u64);
 
 const METRICS: [QueueMetricSpec; 12] = [
-    ("queue_oldest_ready_age_seconds", "How long the oldest ready record has waited", |it| {
-        it.timing.oldest_ready_age_ms.unwrap_or(0) / 1000
+    ("queue_oldest_ready_age_seconds", "How long the oldest ready record has waited", |queue| {
+        queue.timing.oldest_ready_age_ms.unwrap_or(0) / 1000
     }),
     (
         "queue_scheduled_records",
         "Delayed records that wait for the delivery time in their header",
-        |it| it.timing.scheduled,
+        |queue| queue.timing.scheduled,
     ),
-    ("queue_ready_records", "Records that wait for a worker", |it| it.counts.ready),
-    ("queue_locked_records", "Records that a worker holds", |it| it.counts.locked),
+    ("queue_ready_records", "Records that wait for a worker", |queue| queue.counts.ready),
+    ("queue_locked_records", "Records that a worker holds", |queue| queue.counts.locked),
     (
         "queue_delayed_records",
         "Records that wait for a delivery time, a back-off or a delay",
-        |it| it.counts.delayed,
+        |queue| queue.counts.delayed,
     ),
-    ("queue_dying_records", "Failed records that are not in the dead-letter topic yet", |it| {
-        it.counts.dying
+    ("queue_dying_records", "Failed records that are not in the dead-letter topic yet", |queue| {
+        queue.counts.dying
     }),
-    ("queue_dead_records", "Dead records that a redrive would deliver again", |it| it.counts.dead),
+    ("queue_dead_records", "Dead records that a redrive would deliver again", |queue| {
+        queue.counts.dead
+    }),
     (
         "queue_acknowledged_records",
         "Records acknowledged since the queue was created or reset",
-        |it| it.counts.acknowledged_total,
+        |queue| queue.counts.acknowledged_total,
     ),
-    ("queue_failed_records", "Records that have died since the queue was created or reset", |it| {
-        it.counts.dead_total
-    }),
+    (
+        "queue_failed_records",
+        "Records that have died since the queue was created or reset",
+        |queue| queue.counts.dead_total,
+    ),
     (
         "queue_expired_records",
         "Records removed unprocessed since the queue was created or reset",
-        |it| it.counts.expired_total,
+        |queue| queue.counts.expired_total,
     ),
     (
         "queue_partitions_at_limit",
         "Partitions at their limit of locked or unfinished records",
-        |it| it.at_limit,
+        |queue| queue.at_limit,
     ),
     (
         "queue_dead_letter_failing_partitions",
         "Partitions whose last write to the dead-letter topic failed",
-        |it| it.failing,
+        |queue| queue.failing,
     ),
 ];
 
@@ -124,8 +128,8 @@ impl Collector for QueueMetrics {
 /// number of the others.
 fn limit_series(queues: &mut Vec<LocalQueue<'_>>) -> usize {
     let left_out = queues.len().saturating_sub(QUEUE_SERIES_MAX);
-    queues.sort_by_key(|it| {
-        Reverse((it.failing > 0, it.counts.expired_total > 0, it.counts.backlog()))
+    queues.sort_by_key(|queue| {
+        Reverse((queue.failing > 0, queue.counts.expired_total > 0, queue.counts.backlog()))
     });
     queues.truncate(QUEUE_SERIES_MAX);
     left_out

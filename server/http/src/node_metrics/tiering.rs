@@ -17,28 +17,32 @@ const TOPIC_SERIES_MAX: usize = 1000;
 type TopicMetricSpec = (&'static str, &'static str, fn(&TieredTopic) -> u64);
 
 const TOPIC_METRICS: [TopicMetricSpec; 7] = [
-    ("topic_tier_local_bytes", "Bytes of a tiered topic on the disks of its leaders", |it| {
-        it.local_bytes
+    ("topic_tier_local_bytes", "Bytes of a tiered topic on the disks of its leaders", |topic| {
+        topic.local_bytes
     }),
-    ("topic_tier_remote_bytes", "Bytes of a topic in the tier location", |it| it.remote_bytes),
-    ("topic_tier_objects", "Objects of a topic in the tier location", |it| it.objects),
-    ("topic_tier_upload_lag_bytes", "Bytes in sealed segments that are not uploaded yet", |it| {
-        it.lag_bytes
+    ("topic_tier_remote_bytes", "Bytes of a topic in the tier location", |topic| {
+        topic.remote_bytes
     }),
+    ("topic_tier_objects", "Objects of a topic in the tier location", |topic| topic.objects),
+    (
+        "topic_tier_upload_lag_bytes",
+        "Bytes in sealed segments that are not uploaded yet",
+        |topic| topic.lag_bytes,
+    ),
     (
         "topic_tier_upload_lag_seconds",
         "Age of the oldest sealed segment that is not uploaded yet",
-        |it| it.lag_ms / 1000,
+        |topic| topic.lag_ms / 1000,
     ),
     (
         "topic_tier_unsaved_seconds",
         "Age of the oldest record that the tier location alone could not restore",
-        |it| it.unsaved_ms / 1000,
+        |topic| topic.unsaved_ms / 1000,
     ),
     (
         "topic_tier_unreadable_offsets",
         "Offsets whose objects were found to be missing or damaged",
-        |it| it.unreadable,
+        |topic| topic.unreadable,
     ),
 ];
 
@@ -138,6 +142,8 @@ fn topics_by_urgency(partitions: &[PartitionTierStatus]) -> Vec<(&str, TieredTop
     let mut topics = Vec::from_iter(topics);
     // Whole minutes, so that the ordinary wait for the next upload does not change which topics
     // have series.
-    topics.sort_by_key(|(_, it)| Reverse((it.unreadable > 0, it.lag_ms / 60_000, it.remote_bytes)));
+    topics.sort_by_key(|(_, topic)| {
+        Reverse((topic.unreadable > 0, topic.lag_ms / 60_000, topic.remote_bytes))
+    });
     topics
 }

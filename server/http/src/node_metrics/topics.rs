@@ -102,7 +102,7 @@ impl Collector for TopicMetrics {
         let uncommitted = self.0.monitor().uncommitted();
         let unread = uncommitted.iter().take(LAG_SERIES_MAX);
         let help = "Offsets retained in the partitions that are assigned to a consumer group and have no committed offset";
-        encode_lag(&mut encoder, "group_uncommitted_offsets", help, unread, |it| it.lag_records)?;
+        encode_lag(&mut encoder, "group_uncommitted_offsets", help, unread, |lag| lag.lag_records)?;
         let is_truncated =
             topics.iter().any(|topic| topic.topic == OTHERS_LABEL) || lags.len() > LAG_SERIES_MAX;
         let gauge = ConstGauge::new(i64::from(is_truncated));

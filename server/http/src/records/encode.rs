@@ -177,7 +177,7 @@ impl<'a> Encoder<'a> {
         let version = self.select(&subject, id.map(SchemaId::Number), version)?;
         let actual = version.schema.content.schema_type;
         if let Some(expected) = schema_type.filter(|expected| *expected != actual) {
-            let [actual, expected] = [actual, expected].map(|it| it.format().name());
+            let [actual, expected] = [actual, expected].map(|kind| kind.format().name());
             let message =
                 format!("schema {} has the format {actual}, not {expected}", version.schema.id);
             return Err(Error::new(ErrorKind::NotConvertible, message));

@@ -194,7 +194,7 @@ impl<'a> RegisteredSchema<'a> {
             id: None,
             guid: None,
             schema_type: schema_type.unless_default(),
-            references: Some(references.clone()).filter(|it| !it.is_empty()),
+            references: Some(references.clone()).filter(|list| !list.is_empty()),
             metadata: metadata.as_ref().and_then(|json| json.parse().ok()),
             rule_set: rule_set.as_ref().and_then(|json| json.parse().ok()),
             schema: text.into(),
@@ -282,7 +282,7 @@ pub(super) fn respond_outcome(request: &RegistryRequest, outcome: ChangeOutcome)
     match outcome {
         ChangeOutcome::Registered { id, guid, version } => {
             let catalog = request.state.broker.schemas().cached();
-            let stored = catalog.schema(SchemaId::Number(id)).filter(|it| it.guid == guid);
+            let stored = catalog.schema(SchemaId::Number(id)).filter(|schema| schema.guid == guid);
             let guid = stored.map_or(guid, |schema| schema.guid);
             request.respond(&RegisteredId { id, version, guid })
         }

@@ -30,7 +30,8 @@ pub(super) fn normalize_path(path: &str) -> Option<String> {
     let (route, rest) = routes.find_map(|route| Some((route, path.strip_prefix(route)?)))?;
     let without_colon =
         |text| [":", "%3A", "%3a"].iter().find_map(|colon| str::strip_prefix(text, colon));
-    let subject = without_colon(rest).and_then(|it| it.strip_prefix('.')).and_then(without_colon);
+    let subject =
+        without_colon(rest).and_then(|context| context.strip_prefix('.')).and_then(without_colon);
     let plain = format!("{route}{}", subject.unwrap_or(rest));
     Some(plain.strip_suffix('/').unwrap_or(&plain).to_owned()).filter(|plain| plain != path)
 }

@@ -132,7 +132,8 @@ async fn read_schema(request: RegistryRequest, id: SchemaId, detail: Detail) -> 
 )]
 pub(super) async fn subjects(request: RegistryRequest) -> Reply {
     let catalog = request.catalog().await?;
-    let subjects: BTreeSet<&str> = uses(&request, &catalog)?.map(|it| &*it.subject).collect();
+    let subjects: BTreeSet<&str> =
+        uses(&request, &catalog)?.map(|version| &*version.subject).collect();
     request.respond_list(subjects)
 }
 

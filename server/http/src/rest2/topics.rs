@@ -36,7 +36,8 @@ pub(super) async fn list(
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let topics = state.broker.cluster().topics()?.into_iter();
-    let names = topics.map(|topic| topic.name).filter(|it| principal.sees(ResourceKind::Topic, it));
+    let names =
+        topics.map(|topic| topic.name).filter(|name| principal.sees(ResourceKind::Topic, name));
     let names: Vec<String> = names.collect();
     respond(&headers, &names)
 }

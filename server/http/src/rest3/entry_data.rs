@@ -75,7 +75,7 @@ impl EntryData {
     fn encoding(&self) -> Result<DataEncoding, Error> {
         let names_schema = [&self.subject, &self.subject_name_strategy, &self.schema]
             .iter()
-            .any(|it| it.is_some())
+            .any(|field| field.is_some())
             || self.schema_id.or(self.schema_version).is_some();
         let Some(name) = self.kind.as_deref() else {
             let is_json = self.data.as_ref().is_some_and(|data| !data.get().starts_with('"'));

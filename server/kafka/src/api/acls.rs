@@ -257,13 +257,19 @@ pub(crate) async fn alter_users(
     request: alter::Request,
 ) -> alter::Response {
     let removed = request.deletions.into_iter().map(|it| (it.name, it.mechanism, None));
-    let set = request.upsertions.into_iter().map(|it| {
-        (it.name, it.mechanism, Some((it.iterations, it.salt.to_vec(), it.salted_password)))
+    let set = request.upsertions.into_iter().map(|upsertion| {
+        (
+            upsertion.name,
+            upsertion.mechanism,
+            Some((upsertion.iterations, upsertion.salt.to_vec(), upsertion.salted_password)),
+        )
     });
     let mut results = Vec::new();
     for (name, number, credential) in removed.chain(set).collect::<Vec<_>>() {
         let altered = async {
-            client.check_cluster(Operation::Alter).map_err(|it| (it, "not allowed".to_owned()))?;
+            client
+                .check_cluster(Operation::Alter)
+                .map_err(|code| (code, "not allowed".to_owned()))?;
             let user = UserName::new(&name).map_err(|error| admin_error(&error))?;
             check_unsecured_change(client, &user)?;
             let unacceptable =

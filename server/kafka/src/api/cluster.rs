@@ -145,7 +145,8 @@ pub(crate) async fn alter_log_dirs(
     for dir in &request.dirs {
         for topic in &dir.topics {
             for partition in &topic.partitions {
-                let error = check(&dir.path, &topic.name, *partition).err().map_or(0, |it| it.0);
+                let error =
+                    check(&dir.path, &topic.name, *partition).err().map_or(0, |code| code.0);
                 topics.entry(&topic.name).or_default().insert(*partition, error);
             }
         }
@@ -244,7 +245,8 @@ pub(crate) async fn elect_leaders(
             &protocol::TopicName,
             &std::sync::Arc<server_core::metadata::Topic>,
         )| {
-            let partitions = (0..topic.partition_count()).filter_map(|it| i32::try_from(it).ok());
+            let partitions =
+                (0..topic.partition_count()).filter_map(|number| i32::try_from(number).ok());
             TopicPartitions { topic: name.to_string(), partitions: partitions.collect() }
         };
         image.topics().map(topic_entry).collect()

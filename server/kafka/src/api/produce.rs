@@ -61,7 +61,7 @@ pub(crate) async fn produce(
     if request.acks == 0 {
         let partitions = topics.iter().flat_map(|topic| &topic.partition_responses);
         let first_error =
-            partitions.map(|it| ErrorCode(it.error_code)).find(|it| *it != ErrorCode::NONE);
+            partitions.map(|it| ErrorCode(it.error_code)).find(|code| *code != ErrorCode::NONE);
         return match first_error {
             None => Ok(None),
             // With `acks=0`, closing the connection is the only way to report an error.

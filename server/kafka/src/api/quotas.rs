@@ -123,9 +123,9 @@ pub(crate) async fn alter_quotas(
         let result = alter_entry(client, &entry, request.validate_only).await;
         let (error_code, error_message) =
             result.err().map_or((0, None), |(error, message)| (error.0, Some(message)));
-        let entity = entry.entity.into_iter().map(|it| alter::ChangedEntity {
-            entity_type: it.entity_type,
-            entity_name: it.entity_name,
+        let entity = entry.entity.into_iter().map(|component| alter::ChangedEntity {
+            entity_type: component.entity_type,
+            entity_name: component.entity_name,
         });
         entries.push(alter::ChangedEntry { error_code, error_message, entity: entity.collect() });
     }
@@ -159,7 +159,7 @@ async fn alter_entry(
     for change in &entry.ops {
         let invalid =
             |reason: String| (ErrorCode::INVALID_REQUEST, format!("{}: {reason}", change.key));
-        let measured = QuotaKind::ALL.into_iter().find(|it| it.kafka_name() == change.key);
+        let measured = QuotaKind::ALL.into_iter().find(|kind| kind.kafka_name() == change.key);
         let measured = measured.ok_or_else(|| {
             let names = QuotaKind::ALL.map(QuotaKind::kafka_name).join(", ");
             invalid(format!("unsupported quota; the supported ones are {names}"))

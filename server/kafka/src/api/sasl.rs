@@ -103,7 +103,7 @@ pub(crate) async fn handshake(
     if !mechanisms.contains(&request.mechanism) {
         return response(ErrorCode::UNSUPPORTED_SASL_MECHANISM, mechanisms);
     }
-    let scram = Mechanism::ALL.into_iter().find(|it| it.name() == request.mechanism);
+    let scram = Mechanism::ALL.into_iter().find(|mechanism| mechanism.name() == request.mechanism);
     let plain = if request.mechanism == BEARER { SaslStep::Bearer } else { SaslStep::Plain };
     client.login.replace_step(scram.map_or(plain, SaslStep::Scram));
     client.login.set_unframed(version == 0);
@@ -162,12 +162,12 @@ async fn exchange(client: &Client, step: SaslStep, message: &[u8]) -> Option<Byt
         SaslStep::Idle | SaslStep::Failed | SaslStep::Postponed => {
             Err(reject_login(client, "no SASL handshake"))
         }
-        SaslStep::Plain => {
-            with_retries(|| verify_plain(client, message)).await.map(|it| (it, String::new()))
-        }
-        SaslStep::Bearer => {
-            with_retries(|| verify_bearer(client, message)).await.map(|it| (it, String::new()))
-        }
+        SaslStep::Plain => with_retries(|| verify_plain(client, message))
+            .await
+            .map(|identity| (identity, String::new())),
+        SaslStep::Bearer => with_retries(|| verify_bearer(client, message))
+            .await
+            .map(|identity| (identity, String::new())),
         SaslStep::Scram(mechanism) => match begin_scram(client, mechanism, message) {
             Some(pending) => {
                 let challenge = Bytes::copy_from_slice(pending.0.challenge().as_bytes());

@@ -126,8 +126,10 @@ async fn serve_caller(
         Err(_elapsed) => return,
     };
     let tls = state.options.tls.as_ref();
-    let cert_identity =
-        stream.certificate().zip(tls).and_then(|(it, tls)| Identity::of_certificate(tls, it));
+    let cert_identity = stream
+        .certificate()
+        .zip(tls)
+        .and_then(|(certificate, tls)| Identity::of_certificate(tls, certificate));
     if cert_identity.as_ref().is_some_and(|it| it.is_valid(&state.broker.access().table())) {
         caller.admit();
     }

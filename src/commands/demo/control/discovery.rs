@@ -97,7 +97,8 @@ impl RunningDemo {
 /// Returns the stable address of this user's demo whose first node has the address `first_http`.
 pub(crate) async fn stable_address(first_http: &str) -> Option<String> {
     let (demos, _) = RunningDemo::list(Some(first_http), LOOKUP_TIMEOUT).await;
-    let demo = demos.into_iter().map(|it| it.status).find(|it| it.has_address(first_http))?;
+    let demo =
+        demos.into_iter().map(|it| it.status).find(|status| status.has_address(first_http))?;
     // The stable address is useless once all nodes have exited: it does not lead to nodes that were
     // restarted by hand.
     demo.nodes.iter().any(|node| node.state != State::Exited).then_some(demo.http)

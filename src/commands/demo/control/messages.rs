@@ -39,7 +39,8 @@ impl Refusal {
     }
 
     fn into_failure(self) -> Failure {
-        let exit = [Exit::NotFound, Exit::Conflict].into_iter().find(|it| it.code() == self.exit);
+        let exit =
+            [Exit::NotFound, Exit::Conflict].into_iter().find(|exit| exit.code() == self.exit);
         Failure { hint: self.hint, ..Failure::new(exit.unwrap_or(Exit::Failed), self.message) }
     }
 }

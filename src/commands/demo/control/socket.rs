@@ -111,7 +111,7 @@ async fn remove_stale() {
 /// Returns the socket directory. Each network namespace has its own, because the addresses of a
 /// demo lead elsewhere in another one.
 fn directory() -> PathBuf {
-    let network = fs::metadata("/proc/self/ns/net").map_or(0, |it| it.ino());
+    let network = fs::metadata("/proc/self/ns/net").map_or(0, |metadata| metadata.ino());
     let name = format!("ottla-demos-{}-{network:x}", geteuid().as_raw());
     let preferred = std::env::temp_dir().join(&name);
     let fits = preferred.is_absolute() && preferred.as_os_str().len() <= DIRECTORY_BYTES_MAX;
@@ -119,6 +119,9 @@ fn directory() -> PathBuf {
 }
 
 fn is_private(directory: &Path) -> bool {
-    fs::symlink_metadata(directory)
-        .is_ok_and(|it| it.is_dir() && it.uid() == geteuid().as_raw() && it.mode() & 0o777 == 0o700)
+    fs::symlink_metadata(directory).is_ok_and(|metadata| {
+        metadata.is_dir()
+            && metadata.uid() == geteuid().as_raw()
+            && metadata.mode() & 0o777 == 0o700
+    })
 }

@@ -24,7 +24,7 @@ pub(super) enum Quotes {
 pub(super) fn declared_delimiter(line: &[u8]) -> Option<u8> {
     let line = line.strip_suffix(b"\n").unwrap_or(line);
     let line = line.strip_suffix(b"\r").unwrap_or(line);
-    let line = line.strip_prefix(b"\"").and_then(|it| it.strip_suffix(b"\"")).unwrap_or(line);
+    let line = line.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(line);
     let (&delimiter, prefix) = line.split_last()?;
     prefix.eq_ignore_ascii_case(b"sep=").then_some(delimiter)
 }

@@ -249,8 +249,8 @@ impl<'a> Table<'a> {
     fn new(header: &[&str], args: &'a CsvArgs, sink: &Sink) -> Result<Self, Failure> {
         let mut names: Vec<&str> = header.iter().map(|name| name.trim()).collect();
         // Spreadsheets allow tabs and line breaks in a name.
-        let is_control = |it: &char| {
-            it.is_control() && !"\t\r\n".contains(*it) || matches!(it, '\u{2028}' | '\u{2029}')
+        let is_control = |c: &char| {
+            c.is_control() && !"\t\r\n".contains(*c) || matches!(c, '\u{2028}' | '\u{2029}')
         };
         if let Some(control) = names.iter().flat_map(|name| name.chars()).find(is_control) {
             let code = u32::from(control);

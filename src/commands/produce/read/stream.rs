@@ -107,8 +107,9 @@ impl Stream {
     /// Decompresses the input if it is in gzip format. A read fails if the data is truncated or
     /// corrupt.
     pub(super) fn decompress(mut self) -> io::Result<Self> {
-        let start =
-            self.peek(|it| it.len() >= GZIP_SIGNATURE.len() || !GZIP_SIGNATURE.starts_with(it))?;
+        let start = self.peek(|start| {
+            start.len() >= GZIP_SIGNATURE.len() || !GZIP_SIGNATURE.starts_with(start)
+        })?;
         Ok(if start.starts_with(GZIP_SIGNATURE) {
             Self::new(Gunzip(MultiGzDecoder::new(self)))
         } else {
@@ -119,7 +120,8 @@ impl Stream {
     /// Converts the input to UTF-8 without a byte order mark. A mark takes precedence over
     /// `declared`. UTF-8 is not validated.
     pub(super) fn decode(mut self, declared: Option<&'static Encoding>) -> io::Result<Self> {
-        let start = self.peek(|it| it.len() >= MARK.len() || it.iter().any(u8::is_ascii))?;
+        let start =
+            self.peek(|start| start.len() >= MARK.len() || start.iter().any(u8::is_ascii))?;
         let (encoding, mark_len) =
             Encoding::for_bom(start).unwrap_or((declared.unwrap_or(UTF_8), 0));
         self.read_exact(&mut vec![0; mark_len])?;

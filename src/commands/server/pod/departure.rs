@@ -153,7 +153,7 @@ mod tests {
     fn a_pod_stops_with_its_replicas_only_if_nothing_needs_them() {
         let [missing, denied, unavailable] =
             [ApiError::Missing, ApiError::Denied, ApiError::Unavailable]
-                .map(|it| it(String::new()));
+                .map(|variant| variant(String::new()));
         for (case, ordinal, size, others_stay, expected) in [
             ("a restart", 4, Ok(5), false, Step::Stop),
             ("a restart of the only pod", 0, Ok(1), false, Step::Stop),

@@ -58,7 +58,8 @@ fn fill(folder: &Path, secrets: &Path, node: u64) -> Result<(), Failure> {
 /// Derives the first administrator from a password, for a cluster without `ottla security init`.
 fn write_admin(folder: &Path, password: &Path) -> io::Result<()> {
     let text = protocol::text::decode_secret(&protocol::text::read_bytes(password)?)?;
-    let credentials = Security::parse_credentials(&text).filter(|it| !it.1.is_empty());
+    let credentials =
+        Security::parse_credentials(&text).filter(|credentials| !credentials.1.is_empty());
     let (name, password) =
         credentials.ok_or_else(|| io::Error::other("expected one line NAME:PASSWORD"))?;
     let name = UserName::new(&name).map_err(io::Error::other)?;

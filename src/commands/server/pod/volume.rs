@@ -43,7 +43,8 @@ impl Volume {
     pub(super) fn read(data: &Path) -> Result<Self, Failure> {
         let mut has_data = false;
         for name in DATA_DIRECTORIES {
-            has_data |= data.join(name).try_exists().map_err(|it| Failure::file(data, &it))?;
+            has_data |=
+                data.join(name).try_exists().map_err(|error| Failure::file(data, &error))?;
         }
         // Without a label, the roster gives the id, and the node refuses data of another id.
         let text = protocol::text::read(data.join(LABEL_FILE)).unwrap_or_default();

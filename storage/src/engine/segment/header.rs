@@ -71,7 +71,9 @@ impl FileHeader {
         };
         let mut bytes = file.read_to_vec(0, USED_BYTES)?;
         if decode(&bytes).is_none() {
-            crate::bit_flip::correct(&mut bytes, 0..USED_BYTES * 8, |it| decode(it).is_some());
+            crate::bit_flip::correct(&mut bytes, 0..USED_BYTES * 8, |candidate| {
+                decode(candidate).is_some()
+            });
         }
         Ok(decode(&bytes))
     }

@@ -820,7 +820,8 @@ impl Engine for SegmentEngine {
     fn last_sync(&self, segment: SegmentId) -> io::Result<LastSync> {
         match self.open_if_present(segment)? {
             Some(file)
-                if FileHeader::read_corrected(&*file)?.is_some_and(|it| it.id == segment) =>
+                if FileHeader::read_corrected(&*file)?
+                    .is_some_and(|header| header.id == segment) =>
             {
                 sync_record::last_sync(&*file)
             }

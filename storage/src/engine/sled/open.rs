@@ -66,7 +66,8 @@ pub(super) fn open(
     let (seal, _) = seal::read(dir)?;
     // Without the seal, the counts are only lower bounds.
     let counts = counts.filter(|_| seal == Seal::Intact);
-    let opened = seal::open_database(dir, seal, cache_bytes).and_then(|it| Tables::new(it, &TREES));
+    let opened = seal::open_database(dir, seal, cache_bytes)
+        .and_then(|database| Tables::new(database, &TREES));
     let (source, reason) = match opened.map(|tables| (tables.verify(), tables)) {
         Ok((Ok((summary, matches)), tables)) => {
             let Err(reason) = seal::judge(seal, summary.writes, matches, durable) else {
@@ -147,7 +148,8 @@ fn salvage(
     // A database that sled has cut at a gap can match its stamp and still lack durable writes.
     if let Some(source) = source
         && let Some((summary, true)) = unless_damaged(|| source.verify())?
-        && (original.is_none() || Counts::read(dir)?.is_some_and(|it| summary.writes >= it.durable))
+        && (original.is_none()
+            || Counts::read(dir)?.is_some_and(|counts| summary.writes >= counts.durable))
     {
         writes = summary.writes;
         for tree in [ENTRIES, SEGMENTS] {

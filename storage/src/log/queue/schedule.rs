@@ -194,7 +194,7 @@ impl<L> Schedule<L> {
     fn divert_from_journal(&mut self) {
         let bytes_of = |key| self.logs.get(&key).map_or(0, LogWork::pending_bytes);
         let sizes: Vec<_> =
-            self.lists.of(TaskKind::SharedSync).map(|it| (it, bytes_of(it))).collect();
+            self.lists.of(TaskKind::SharedSync).map(|key| (key, bytes_of(key))).collect();
         if is_worth_journaling(sizes.len(), sizes.iter().map(|(_, bytes)| bytes).sum()) {
             return;
         }

@@ -49,7 +49,7 @@ impl Filling {
             |found: &io::Result<Found>| found.as_ref().map_or(true, |it| it.index() < index);
         while let Some(found) = self.present.next_if(is_due).transpose()? {
             // A frame inside a hole without a header contradicts the offsets before it.
-            let is_rejected = self.hole_at(found.index()).is_some_and(|it| it.header.is_none());
+            let is_rejected = self.hole_at(found.index()).is_some_and(|hole| hole.header.is_none());
             if found.index() >= self.next.0 && !is_rejected {
                 self.next = (found.index().next(), found.header.next_offset());
                 self.rebuild.keep(found)?;

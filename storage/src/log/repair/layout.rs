@@ -33,7 +33,7 @@ impl Layout {
         let last_end = closed_at.filter(|end| end.first_kept() == durable);
 
         let mut firsts: BTreeSet<Index> =
-            engine.segments(group)?.iter().map(|it| it.first).collect();
+            engine.segments(group)?.iter().map(|segment| segment.first).collect();
         let is_expected = |row: &SegmentRow| !matches!(row, SegmentRow::Leaving { .. });
         firsts.extend(rows.iter().filter(|(_, row)| is_expected(row)).map(|(first, _)| *first));
 

@@ -81,7 +81,12 @@ impl DamageNote {
         if self.unlisted_from.is_some() {
             store_note(state, group, Note::DamagedFrom, self.unlisted_from.as_ref())?;
         }
-        store_note(state, group, Note::Damage, Some(self).filter(|it| !it.segments.is_empty()))?;
+        store_note(
+            state,
+            group,
+            Note::Damage,
+            Some(self).filter(|note| !note.segments.is_empty()),
+        )?;
         store_note(state, group, Note::DamagedFrom, self.unlisted_from.as_ref())
     }
 }

@@ -111,7 +111,7 @@ impl LogCore {
     }
 
     pub(crate) fn begin(self: &Arc<Self>, segment: Index) -> io::Result<Option<Filling>> {
-        self.survey(segment)?.map(|it| Filling::begin(&self.shared.engine, it)).transpose()
+        self.survey(segment)?.map(|survey| Filling::begin(&self.shared.engine, survey)).transpose()
     }
 
     /// Seals and surveys a segment, unless it has been removed.

@@ -107,7 +107,7 @@ impl Bounds {
         let has_lost_end = frames.is_none() || engine.has_lost_end(self.id)?;
         let strip = |Found { header, condition, claim, .. }| Seen { header, condition, claim };
         let frames: io::Result<Vec<Seen>> =
-            frames.into_iter().flatten().map(|it| it.map(strip)).collect();
+            frames.into_iter().flatten().map(|found| found.map(strip)).collect();
         Survey::assess(self, &frames?, has_lost_end)
     }
 }
@@ -258,7 +258,7 @@ mod tests {
             claim: (symbol == 'c').then(|| Index::new(index - 1)),
         };
         let frames: Vec<Seen> =
-            (1..).zip(frames.chars()).filter(|it| it.1 != '.').map(frame).collect();
+            (1..).zip(frames.chars()).filter(|numbered| numbered.1 != '.').map(frame).collect();
         let id = SegmentId { group: GroupId::new(1), first: Index::new(1) };
         let bounds = Bounds { id, base_offset: Offset::new(10), previous_term: Term::ZERO, end };
         let Survey { holes, tail, .. } = Survey::assess(bounds, &frames, has_lost_end).unwrap();

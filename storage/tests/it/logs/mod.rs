@@ -213,7 +213,9 @@ impl Model {
     fn check_records(&self, log: &Log) {
         let batches: Vec<&(Header, Bytes)> =
             self.entries.iter().filter(|(header, _)| header.kind == EntryKind::Data).collect();
-        for (header, payload) in batches.iter().filter(|it| it.0.next_offset() > log.plain_from()) {
+        for (header, payload) in
+            batches.iter().filter(|(header, _)| header.next_offset() > log.plain_from())
+        {
             assert_eq!(protocol::batch::record_count(payload), header.record_count);
         }
         let mut offset = self.purged.map_or(Offset::ZERO, |marker| marker.next_offset);

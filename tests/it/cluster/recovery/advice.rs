@@ -25,7 +25,7 @@ async fn the_named_commands_continue_without_a_majority() {
     cluster.wait_until_in_sync("kept").await;
     await_stored(&cluster, 0, "KEPT").await;
     let solo = cluster.describe("solo").await.unwrap();
-    let lost = (0..3).find(|it| solo["partitions"][it]["replicas"][0] == 2).unwrap();
+    let lost = (0..3).find(|index| solo["partitions"][index]["replicas"][0] == 2).unwrap();
     (1..3).for_each(|node| cluster.kill(node));
 
     let (command, waits_for) = await_command(&cluster, 0, "kept-0", "recover metadata").await;

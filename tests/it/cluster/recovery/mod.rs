@@ -67,7 +67,7 @@ fn find(cluster: &Cluster, node: usize, text: &str) -> Vec<(fs::File, u64)> {
         let file = fs::File::options().read(true).write(true).open(path).ok()?;
         let mut bytes = Vec::new();
         (&file).take(1 << 16).read_to_end(&mut bytes).unwrap();
-        let position = bytes.windows(text.len()).position(|it| it == text.as_bytes())?;
+        let position = bytes.windows(text.len()).position(|window| window == text.as_bytes())?;
         Some((file, position as u64))
     };
     groups.flatten().filter_map(search).collect()

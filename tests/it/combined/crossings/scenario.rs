@@ -196,7 +196,7 @@ async fn check(stage: &impl Stage, topics: &[Topic], nodes: &[u64]) -> usize {
         // The comparison also waits for each replica's compaction.
         let log = json!({ "log": format!("{}-0", topic.name) });
         let page =
-            poll(stage, "POST /v1/cluster/comparison", log, |it| it["unchecked"] == json!([]))
+            poll(stage, "POST /v1/cluster/comparison", log, |page| page["unchecked"] == json!([]))
                 .await;
         assert!(page["differences"] == json!([]), "replicas differ: {}: {page}", topic.name);
         for node in nodes {

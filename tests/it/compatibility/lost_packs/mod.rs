@@ -264,15 +264,16 @@ async fn write_damaged_cluster(engine: &'static str) {
     deployment.start_nodes(&[DAMAGED]).await;
     for topic in [TABLE, SPREAD] {
         let view = eventually("the preferred leader leads again", async || {
-            Some(describe(&deployment, topic).await).filter(|it| it["leader"] == DAMAGED + 1)
+            Some(describe(&deployment, topic).await).filter(|view| view["leader"] == DAMAGED + 1)
         });
         // The loss depends on a race between the purge and the index of the packs, so a capture can
         // miss it.
         assert_eq!(view.await["log_start_offset"], table_end, "{topic} survived; capture again");
         assert_eq!(read_keys(&deployment, topic).await, []);
     }
-    let later: Keys = (table_end..table_end + 5).map(|it| (it, format!("later-{it}"))).collect();
-    append_keys(&deployment, SPREAD, later.iter().map(|it| it.1.clone())).await;
+    let later: Keys =
+        (table_end..table_end + 5).map(|offset| (offset, format!("later-{offset}"))).collect();
+    append_keys(&deployment, SPREAD, later.iter().map(|entry| entry.1.clone())).await;
     await_packs(&deployment, &[0, 1, 2], SPREAD, table_end, table_end).await;
     assert_eq!(read_keys(&deployment, SPREAD).await, later);
     deployment.cluster.wait_until_in_sync(JOBS).await;
@@ -324,7 +325,8 @@ async fn append_keys(deployment: &Deployment, topic: &str, keys: impl Iterator<I
 /// Appends the large records, and then small ones that each get a segment.
 async fn append_records(deployment: &Deployment, topic: &str, fillers: u64) {
     for first in (0..RECORDS).step_by(10) {
-        append_keys(deployment, topic, (first..first + 10).map(|it| format!("large-{it}"))).await;
+        append_keys(deployment, topic, (first..first + 10).map(|number| format!("large-{number}")))
+            .await;
     }
     configure(deployment, topic, json!({ "segment.ms": "1" })).await;
     for _ in 0..fillers {

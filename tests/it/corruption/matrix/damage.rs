@@ -111,7 +111,7 @@ pub async fn inflict(
     }
     let destroyed = copies.into_values().filter(|it| it.len() == nodes.len());
     let destroyed: Vec<Frame> = destroyed.map(|mut it| it.remove(0)).collect();
-    let last = logs[0].iter().flat_map(|it| &it.frames).next_back().map(|it| it.index);
+    let last = logs[0].iter().flat_map(|segment| &segment.frames).next_back().map(|it| it.index);
     let may_be_torn = case.spread.is_everywhere() && matches!(stop, Stop::Kill | Stop::PowerCut);
     // A lost page leaves zeros in several entries. No crash shortens or removes a file.
     let is_torn = may_be_torn
@@ -190,8 +190,8 @@ fn damage_segment(
     // A power cut can leave every frame in the journal alone. Without its header, such a file is
     // indistinguishable from one that was erased, together with writes that bypassed the journal.
     let stored = files::read(disk, path).unwrap_or_default();
-    let is_stored = |it: &Frame| {
-        let range = it.header.start..it.payload.end;
+    let is_stored = |frame: &Frame| {
+        let range = frame.header.start..frame.payload.end;
         stored.get(range.clone()) == bytes.get(range)
     };
     let is_blank = (case.harm, case.place) == (Harm::Zeroed, Place::FileHeader)
@@ -200,11 +200,12 @@ fn damage_segment(
     let is_changed = |range: &Range<usize>| after.get(range.clone()) != bytes.get(range.clone());
     // A batch has its own length and checksum, and one wrong bit of a header can be found.
     // Both need the position of the header, which damage to the frames before it can hide.
-    let needs_header = |it: &Frame| {
-        (it.offsets.is_empty() || case.place != Place::FrameHeader) && case.harm != Harm::Flipped
+    let needs_header = |frame: &Frame| {
+        (frame.offsets.is_empty() || case.place != Place::FrameHeader) && case.harm != Harm::Flipped
     };
-    let is_destroyed =
-        |it: &&Frame| is_changed(&it.payload) || (needs_header(it) && is_changed(&it.header));
+    let is_destroyed = |frame: &&Frame| {
+        is_changed(&frame.payload) || (needs_header(frame) && is_changed(&frame.header))
+    };
     let destroyed: Vec<Frame> = frames.iter().filter(is_destroyed).cloned().collect();
     let entries: Vec<_> = destroyed.iter().map(|it| (it.index, &it.offsets)).collect();
     tracing::warn!("matrix: the destroyed entries and their offsets are {entries:?}");
@@ -260,7 +261,8 @@ fn damage_object(stage: &impl Stage, case: Case, rng: &mut StdRng) -> Loss {
         return Loss::Nothing;
     }
     // The object has one block, and its name begins with its range of offsets.
-    let mut fields = path.rsplit('/').next().unwrap().split('.').map(|it| it.parse().unwrap());
+    let mut fields =
+        path.rsplit('/').next().unwrap().split('.').map(|field| field.parse().unwrap());
     let offsets: Range<u64> = fields.next().unwrap()..fields.next().unwrap();
     Loss::Records { offsets: offsets.collect(), open_end: None, has_outcomes: false }
 }

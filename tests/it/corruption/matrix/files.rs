@@ -104,5 +104,5 @@ fn frame_at(bytes: &[u8], position: usize, seed: u32) -> Option<Frame> {
 
 /// Returns the number that follows the first occurrence of `prefix`.
 pub fn number_after(text: &str, prefix: &str) -> Option<u64> {
-    text.split_once(prefix)?.1.split(|it: char| !it.is_ascii_digit()).next()?.parse().ok()
+    text.split_once(prefix)?.1.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
 }

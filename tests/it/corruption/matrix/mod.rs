@@ -95,7 +95,7 @@ impl<S: Stage> Trial<'_, S> {
                 assert!(until(S::TIMEOUT, "reads fail", read).await, "no record is aborted");
             }
             Subject::Tiered if self.case.file == File::EvictedObject => self.evict().await,
-            Subject::Tiered => self.await_tier(|it| it["upload_lag_bytes"] == 0).await,
+            Subject::Tiered => self.await_tier(|status| status["upload_lag_bytes"] == 0).await,
             Subject::Plain | Subject::Queue | Subject::Coordinator | Subject::Metadata => {}
         }
         // This also waits until each replica has applied and compacted everything.
@@ -112,23 +112,29 @@ impl<S: Stage> Trial<'_, S> {
     }
 
     fn has_usable_active_segment(&self) -> bool {
-        let writes = |it: &Segment| it.frames.iter().filter(|it| it.write.is_some()).count();
+        let writes =
+            |segment: &Segment| segment.frames.iter().filter(|it| it.write.is_some()).count();
         self.case.engine == Engine::Sled
-            || self.segments(1).last().is_some_and(|it| ACTIVE_WRITES.contains(&writes(it)))
+            || self
+                .segments(1)
+                .last()
+                .is_some_and(|segment| ACTIVE_WRITES.contains(&writes(segment)))
     }
 
     async fn evict(&self) {
         let config = json!({ "local.retention.ms": "1" });
         self.stage.call(&format!("PATCH {TOPIC}/config"), config).await;
-        self.await_tier(|it| {
-            it["upload_lag_bytes"] == 0 && it["local_start_offset"] == it["remote_end_offset"]
+        self.await_tier(|status| {
+            status["upload_lag_bytes"] == 0
+                && status["local_start_offset"] == status["remote_end_offset"]
         })
         .await;
     }
 
     async fn await_tier(&self, is_done: impl Fn(&Value) -> bool) {
         let is_reported = |status: &Value| {
-            let mut all = status["nodes"].as_array().unwrap().iter().map(|it| &it["partitions"][0]);
+            let mut all =
+                status["nodes"].as_array().unwrap().iter().map(|node| &node["partitions"][0]);
             all.any(|it| it["objects"].as_u64() > Some(0) && is_done(it))
         };
         self.stage.poll("/v1/tiering", is_reported).await;

@@ -265,7 +265,8 @@ impl Model {
 }
 
 fn compare(unit: &str, expected: &BTreeMap<u64, Item>, found: &BTreeMap<u64, String>) {
-    let wrong = found.iter().filter(|(at, it)| expected.get(at).map(|it| &it.value) != Some(it));
+    let wrong =
+        found.iter().filter(|(at, value)| expected.get(at).map(|it| &it.value) != Some(value));
     let wrong: Vec<&u64> = wrong.map(|(at, _)| at).collect();
     assert!(wrong.is_empty(), "wrong data is served: {unit} {wrong:?}");
     let lost = expected.iter().filter(|(at, it)| it.is_required && !found.contains_key(at));

@@ -33,7 +33,7 @@ impl Operator {
         let exit = |node| Some((node, stage.exit_message(node)?));
         let exits: Vec<(u64, String)> = nodes.into_iter().filter_map(exit).collect();
         let is_uncertain =
-            |node: u64| exits.iter().any(|it| it.0 == node && it.1.contains(UNCERTAIN_TAIL));
+            |node: u64| exits.iter().any(|exit| exit.0 == node && exit.1.contains(UNCERTAIN_TAIL));
         let survivor = self.survivor(is_uncertain).filter(|_| exits.len() == 2);
         for (node, message) in &exits {
             tracing::warn!("matrix: node {node} has exited: {message}");
@@ -110,7 +110,8 @@ impl Operator {
 
     /// Restores the topic and the use of the tier after an accepted loss of metadata.
     pub async fn redeclare(&self, stage: &impl Stage, model: &mut Model) {
-        let is_accepted = ["recover metadata", "recover node"].map(|it| self.commands.contains(it));
+        let is_accepted =
+            ["recover metadata", "recover node"].map(|command| self.commands.contains(command));
         if self.loss == Loss::AnyLog && is_accepted.contains(&true) {
             if stage.get(TOPIC).await.is_err() {
                 model.give_up_everything();
@@ -153,15 +154,17 @@ impl Operator {
         let response = response?;
         tracing::warn!("matrix: discarded {response}");
         for range in response["offsets"].as_array().unwrap() {
-            let [first, last] = ["first", "last"].map(|it| &range[format!("{it}_offset")]);
+            let [first, last] = ["first", "last"].map(|bound| &range[format!("{bound}_offset")]);
             let (first, last) = (first.as_u64().unwrap(), last.as_u64().unwrap());
-            let intact = (first..=last.min(model.end)).find(|it| !self.loss.includes_offset(*it));
+            let intact =
+                (first..=last.min(model.end)).find(|offset| !self.loss.includes_offset(*offset));
             assert!(intact.is_none(), "{response} discards more than {:?}", self.loss);
             model.give_up_records(first, last);
         }
         for note in response["notes"].as_array().into_iter().flatten() {
             if let Some((_, range)) = note.as_str().unwrap().split_once("records among offsets") {
-                let [first, last] = [" ", " to "].map(|it| number_after(range, it).unwrap());
+                let [first, last] =
+                    [" ", " to "].map(|prefix| number_after(range, prefix).unwrap());
                 model.give_up_records(first, last);
             }
         }

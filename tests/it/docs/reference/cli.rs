@@ -41,12 +41,12 @@ fn description(argument: &Arg) -> String {
 
 fn arguments(command: &Command) -> String {
     let visible = command.get_arguments().filter(|it| !it.is_hide_set());
-    let rows = visible.map(|it| {
-        let description = match env_var(it).as_str() {
-            "" => description(it),
-            variable => format!("{}. Variable: {variable}", description(it).trim_end_matches('.')),
+    let rows = visible.map(|arg| {
+        let description = match env_var(arg).as_str() {
+            "" => description(arg),
+            variable => format!("{}. Variable: {variable}", description(arg).trim_end_matches('.')),
         };
-        [syntax(it), default(it), description]
+        [syntax(arg), default(arg), description]
     });
     table(["argument", "default", "description"], rows)
 }
@@ -100,7 +100,7 @@ fn node_settings_are_current() {
         assert!(flags.iter().any(|flag| flag.get_long() == Some(&name)), "{name} is not a flag");
     }
     let rows = flags.into_iter().map(|flag| {
-        let is_dynamic = flag.get_long().and_then(explain).is_some_and(|it| it.is_live);
+        let is_dynamic = flag.get_long().and_then(explain).is_some_and(|setting| setting.is_live);
         let dynamic = if is_dynamic { "yes" } else { "" }.to_owned();
         [syntax(flag), env_var(flag), default(flag), dynamic, description(flag)]
     });

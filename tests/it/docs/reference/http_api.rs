@@ -36,7 +36,10 @@ fn type_of(schema: &Value) -> String {
         }
     }
     if schema["enum"].is_array() {
-        return join(items(&schema["enum"]).map(|it| code(text_or_empty(it))).collect(), " or ");
+        return join(
+            items(&schema["enum"]).map(|value| code(text_or_empty(value))).collect(),
+            " or ",
+        );
     }
     if schema["items"].is_object() {
         return format!("array of {}", type_of(&schema["items"]));
@@ -46,7 +49,7 @@ fn type_of(schema: &Value) -> String {
     }
     if schema["type"].is_array() {
         return join(
-            items(&schema["type"]).map(|it| text_or_empty(it).to_owned()).collect(),
+            items(&schema["type"]).map(|name| text_or_empty(name).to_owned()).collect(),
             " or ",
         );
     }
@@ -55,24 +58,24 @@ fn type_of(schema: &Value) -> String {
 
 /// Describes the body of a request or a response.
 fn body(message: &Value) -> String {
-    let schemas = sorted_entries(&message["content"]).map(|(_, it)| &it["schema"]);
+    let schemas = sorted_entries(&message["content"]).map(|(_, media)| &media["schema"]);
     let types: BTreeSet<String> = schemas.filter(|it| !it.is_null()).map(type_of).collect();
     types.into_iter().collect::<Vec<_>>().join(" or ")
 }
 
 fn operation(title: &str, operation: &Value) -> Vec<String> {
     let about =
-        [&operation["summary"], &operation["description"]].map(|it| escape(text_or_empty(it)));
-    let parameters = items(&operation["parameters"]).map(|it| {
-        let description = text_or_empty(&it["description"]).to_owned();
+        [&operation["summary"], &operation["description"]].map(|text| escape(text_or_empty(text)));
+    let parameters = items(&operation["parameters"]).map(|parameter| {
+        let description = text_or_empty(&parameter["description"]).to_owned();
         [
-            code(text_or_empty(&it["name"])),
-            text_or_empty(&it["in"]).to_owned(),
-            type_of(&it["schema"]),
+            code(text_or_empty(&parameter["name"])),
+            text_or_empty(&parameter["in"]).to_owned(),
+            type_of(&parameter["schema"]),
             description,
         ]
     });
-    let request = Some(body(&operation["requestBody"])).filter(|it| !it.is_empty());
+    let request = Some(body(&operation["requestBody"])).filter(|text| !text.is_empty());
     // Every operation lists the same errors, which have their own page.
     let responses = sorted_entries(&operation["responses"])
         .filter(|(status, _)| status.starts_with(['2', '3']));
@@ -90,9 +93,11 @@ fn schema(name: &str, schema: &Value) -> Vec<String> {
     let parts = items(&schema["allOf"]).chain([schema]);
     let fields = parts.flat_map(|part| {
         sorted_entries(&part["properties"]).map(move |(name, field)| {
-            let is_required = items(&part["required"]).any(|it| it == name.as_str());
+            let is_required = items(&part["required"]).any(|required| required == name.as_str());
             // The description of an optional reference is on its non-null alternative.
-            let descriptions = items(&field["oneOf"]).chain([field]).map(|it| &it["description"]);
+            let descriptions = items(&field["oneOf"])
+                .chain([field])
+                .map(|alternative| &alternative["description"]);
             let description = descriptions.filter_map(Value::as_str).last().unwrap_or_default();
             let required = if is_required { "yes" } else { "" };
             [code(name), type_of(field), required.to_owned(), description.to_owned()]
@@ -112,7 +117,8 @@ fn the_http_api_reference_is_current() {
     let document = server_http::description();
     let mut by_tag: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (path, item) in sorted_entries(&document["paths"]) {
-        for (method, spec) in sorted_entries(item).filter(|(_, it)| it["responses"].is_object()) {
+        for (method, spec) in sorted_entries(item).filter(|(_, spec)| spec["responses"].is_object())
+        {
             let title = format!("{} {path}", method.to_uppercase());
             let tag = spec["tags"][0].as_str().unwrap_or("other");
             by_tag.entry(tag).or_default().extend(operation(&title, spec));
@@ -125,7 +131,8 @@ fn the_http_api_reference_is_current() {
     }
     sections.push("## Schemas".to_owned());
     sections.extend(
-        sorted_entries(&document["components"]["schemas"]).flat_map(|it| schema(it.0, it.1)),
+        sorted_entries(&document["components"]["schemas"])
+            .flat_map(|(name, definition)| schema(name, definition)),
     );
     assert_page_is_current("http-api.md", &sections);
 }

@@ -40,7 +40,8 @@ fn metrics_table(scraped: &str) -> String {
             }
             ["#", ..] => {}
             _ => {
-                let labels = label.captures_iter(line).map(|it| it.get(1).unwrap().as_str());
+                let labels =
+                    label.captures_iter(line).map(|captures| captures.get(1).unwrap().as_str());
                 metrics.entry(current).or_default().2.extend(labels.filter(|it| *it != "le"));
             }
         }

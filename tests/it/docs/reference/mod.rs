@@ -15,7 +15,7 @@ const NOTICE: &str = "<!-- Generated. To update: UPDATE_REFERENCE=1 cargo test -
 /// Compares a generated page with the committed one, or writes it if `UPDATE_REFERENCE` is set.
 fn assert_page_is_current(name: &str, sections: &[String]) {
     let path = root().join("docs/reference").join(name);
-    let sections = sections.iter().map(|it| it.trim_end()).filter(|it| !it.is_empty());
+    let sections = sections.iter().map(|it| it.trim_end()).filter(|section| !section.is_empty());
     let page = sections.chain([NOTICE]).collect::<Vec<_>>().join("\n\n") + "\n";
     if std::env::var_os("UPDATE_REFERENCE").is_some() {
         std::fs::write(&path, &page).unwrap();
@@ -57,8 +57,9 @@ fn topic_settings_are_current() {
     let introduction = "# Topic settings\n\n\
         Set them with `ottla topic create`, `ottla topic alter`, the HTTP API or a Kafka admin client. The cluster's\n\
         `new-topic-settings` [replace these defaults](../concepts/topics.md#topic-settings).";
-    let rows =
-        TABLE.iter().map(|it| [code(it.name), code(it.default), it.documentation.to_owned()]);
+    let rows = TABLE.iter().map(|setting| {
+        [code(setting.name), code(setting.default), setting.documentation.to_owned()]
+    });
     let table = table(["setting", "default", "description"], rows);
     assert_page_is_current("topic-settings.md", &[introduction.to_owned(), table]);
 }

@@ -104,7 +104,7 @@ async fn the_first_consumer_group_works_in_a_cluster_at_its_replica_limit() {
     produce(broker, &topic_partition("t", 0), &["v"]).await;
     let mut member = Member::join(broker, join_request("g", topics(&["t"]))).await;
     let polled = eventually("the member reads", async || {
-        member.try_poll(Duration::from_millis(100)).await.ok().filter(|it| !it.is_empty())
+        member.try_poll(Duration::from_millis(100)).await.ok().filter(|polled| !polled.is_empty())
     })
     .await;
     assert_eq!(polled, [(topic_partition("t", 0), "v".to_owned())]);

@@ -23,7 +23,7 @@ async fn wait_until_reported(cluster: &Cluster, in_sync: &[i32], offline: &[i32]
                 (metadata.isr_nodes, metadata.offline_replicas),
                 (described.isr_nodes, described.offline_replicas),
             ];
-            reports.iter().all(|it| it.0 == in_sync && it.1 == offline).then_some(())
+            reports.iter().all(|report| report.0 == in_sync && report.1 == offline).then_some(())
         })
         .await;
     }

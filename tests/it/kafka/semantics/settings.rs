@@ -95,7 +95,8 @@ async fn every_interface_resets_a_setting_to_the_default_of_the_cluster() {
     };
 
     let views = shorten().await["config"].take();
-    let view = views.as_array().unwrap().iter().find(|it| it["name"] == RETENTION).unwrap();
+    let view =
+        views.as_array().unwrap().iter().find(|setting| setting["name"] == RETENTION).unwrap();
     assert_eq!(view["default"], "-1");
     assert_eq!(alter_config(&mut kafka, RETENTION, DELETE, "").await, ErrorCode::NONE);
     assert_reset(&mut kafka, "IncrementalAlterConfigs").await;

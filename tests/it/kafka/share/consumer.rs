@@ -105,8 +105,10 @@ impl ShareConsumer {
 
     /// Fetches until records arrive, and returns the [`deliveries`].
     pub async fn wait_for_records(&mut self) -> String {
-        eventually("records arrive", async || Some(self.take(10).await).filter(|it| !it.is_empty()))
-            .await
+        eventually("records arrive", async || {
+            Some(self.take(10).await).filter(|records| !records.is_empty())
+        })
+        .await
     }
 
     /// Sends `ShareAcknowledge`, and returns the error of the request or else of partition 0.
@@ -163,7 +165,7 @@ impl ShareConsumer {
             .topics
             .iter()
             .flat_map(|it| &it.partitions)
-            .map(|it| (it.start_offset, it.lag))
+            .map(|partition| (partition.start_offset, partition.lag))
             .collect()
     }
 }

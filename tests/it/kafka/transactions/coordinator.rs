@@ -179,8 +179,8 @@ async fn invalid_requests_are_rejected_and_change_nothing() {
         };
         let (code, _) = producer
             .session
-            .call(5, &request, |it| {
-                let topic = &it.results_by_transaction[0].topic_results[0];
+            .call(5, &request, |response| {
+                let topic = &response.results_by_transaction[0].topic_results[0];
                 topic.results_by_partition[0].partition_error_code
             })
             .await;

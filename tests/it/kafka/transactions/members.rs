@@ -114,9 +114,9 @@ async fn an_offset_that_a_transaction_is_committing_cannot_be_deleted() {
     let partitions = vec![api::offset_delete::RequestPartition::default()];
     let topics = vec![api::offset_delete::RequestTopic { name: "t".to_owned(), partitions }];
     let delete = api::offset_delete::Request { group_id: "g".to_owned(), topics };
-    let code = |it: &api::offset_delete::Response| {
-        let partitions = it.topics.iter().flat_map(|topic| &topic.partitions);
-        partitions.map(|partition| partition.error_code).fold(it.error_code, i16::max)
+    let code = |response: &api::offset_delete::Response| {
+        let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        partitions.map(|partition| partition.error_code).fold(response.error_code, i16::max)
     };
     assert_ne!(producer.session.call(0, &delete, code).await.0, ErrorCode::NONE);
     producer.commit().await;

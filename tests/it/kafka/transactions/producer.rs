@@ -114,8 +114,8 @@ impl TransactionalProducer {
     pub async fn send(&mut self, request: &api::produce::Request) -> Result<i64, ErrorCode> {
         let (code, response) = self
             .session
-            .call(self.versions.produce, request, |it| {
-                it.responses[0].partition_responses[0].error_code
+            .call(self.versions.produce, request, |response| {
+                response.responses[0].partition_responses[0].error_code
             })
             .await;
         let offset = response.responses[0].partition_responses[0].base_offset;

@@ -60,7 +60,7 @@ impl Session {
     pub async fn coordinator(&mut self, id: &str) -> i32 {
         let request =
             api::find_coordinator::Request { key: id.into(), key_type: 1, ..Default::default() };
-        let (code, response) = self.call(2, &request, |it| it.error_code).await;
+        let (code, response) = self.call(2, &request, |response| response.error_code).await;
         assert_eq!(code, ErrorCode::NONE);
         response.node_id
     }
@@ -68,7 +68,7 @@ impl Session {
     pub async fn describe(&mut self, id: &str) -> api::describe_transactions::TransactionState {
         let request = api::describe_transactions::Request { transactional_ids: vec![id.into()] };
         let (_, mut response) =
-            self.call(0, &request, |it| it.transaction_states[0].error_code).await;
+            self.call(0, &request, |response| response.transaction_states[0].error_code).await;
         response.transaction_states.remove(0)
     }
 
@@ -93,8 +93,9 @@ impl Session {
         // A fetch that waits for no bytes still waits for a download from the tier.
         request.min_bytes = 0;
         request.max_wait_ms = 60_000;
-        let (code, mut response) =
-            self.call(FETCH, &request, |it| it.responses[0].partitions[0].error_code).await;
+        let (code, mut response) = self
+            .call(FETCH, &request, |response| response.responses[0].partitions[0].error_code)
+            .await;
         assert_eq!(code, ErrorCode::NONE);
         response.responses.remove(0).partitions.remove(0)
     }
@@ -148,7 +149,7 @@ impl Session {
             ..Default::default()
         };
         let (code, response) =
-            self.call(7, &request, |it| it.topics[0].partitions[0].error_code).await;
+            self.call(7, &request, |response| response.topics[0].partitions[0].error_code).await;
         assert_eq!(code, ErrorCode::NONE);
         response.topics[0].partitions[0].offset
     }
@@ -163,7 +164,7 @@ impl Session {
             require_stable,
             ..Default::default()
         };
-        let (code, response) = self.call(7, &request, |it| it.error_code).await;
+        let (code, response) = self.call(7, &request, |response| response.error_code).await;
         assert_eq!(code, ErrorCode::NONE);
         let partition = &response.topics[0].partitions[0];
         (ErrorCode(partition.error_code), partition.committed_offset)
@@ -182,7 +183,8 @@ impl Session {
 
 /// Returns the values of a response that a consumer delivers.
 pub fn delivered(data: &PartitionData) -> Vec<String> {
-    let records = delivered_batches(data).into_iter().flat_map(|it| it.records(1 << 20).unwrap());
+    let records =
+        delivered_batches(data).into_iter().flat_map(|batch| batch.records(1 << 20).unwrap());
     let values = records.filter_map(|record| record.value);
     values.map(|value| String::from_utf8(value.to_vec()).unwrap()).collect()
 }

@@ -75,7 +75,7 @@ async fn a_stopped_replica_waits_for_the_tier_and_applies_its_entries() {
     seal(&site).await;
     site.run_ok("topic alter t -c remote.storage.enable=true").await;
     eventually("the first segment is uploaded", async || {
-        site.tier_status("t", 0).await.filter(|it| it["restorable_end_offset"] == 8)
+        site.tier_status("t", 0).await.filter(|status| status["restorable_end_offset"] == 8)
     })
     .await;
     site.cluster.terminate(0).await;

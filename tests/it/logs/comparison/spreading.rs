@@ -111,7 +111,7 @@ async fn a_tombstone_outlasts_the_value_on_the_slowest_replica() {
         let page =
             cluster.get(node, "/v1/topics/t/partitions/0/records?offset=1&rack=here").await?;
         (page["next_offset"].as_u64()? >= 3).then_some(())?;
-        let of_key = page["records"].as_array()?.iter().filter(|it| it["key"] == "ada");
+        let of_key = page["records"].as_array()?.iter().filter(|record| record["key"] == "ada");
         Some(of_key.map(|it| it["value"].clone()).collect())
     };
     let mut value_seen_at = Instant::now();

@@ -66,8 +66,10 @@ pub async fn compare(cluster: &Cluster, args: &str) -> (i32, String) {
 pub async fn await_difference(cluster: &Cluster, topic: &str) -> Value {
     eventually(&format!("health names {topic}"), async || {
         let health = cluster.get(0, "/v1/cluster/health").await?;
-        let entry =
-            health["differing"].as_array()?.iter().find(|it| it["log"] == format!("{topic}-0"))?;
+        let entry = health["differing"]
+            .as_array()?
+            .iter()
+            .find(|entry| entry["log"] == format!("{topic}-0"))?;
         assert!(health["problems"].as_array()?.iter().any(|it| it["kind"] == "replicas_differ"));
         Some(entry.clone())
     })
@@ -97,7 +99,7 @@ pub async fn open_log(cluster: &Cluster, node: usize, topic: &str) -> (Store, Lo
     let engine = cluster.options.engine;
     let view = run(cluster, &format!("inspect --data {} --engine {engine}", dir.display())).await;
     let listed =
-        view["logs"].as_array().unwrap().iter().find(|it| it["log"] == format!("{topic}-0"));
+        view["logs"].as_array().unwrap().iter().find(|entry| entry["log"] == format!("{topic}-0"));
     let store = Store::open(StoreOptions {
         dir,
         engine: if engine == "sled" { EngineKind::Sled } else { EngineKind::Segment },
@@ -106,7 +108,8 @@ pub async fn open_log(cluster: &Cluster, node: usize, topic: &str) -> (Store, Lo
         tail_cache_bytes: 1 << 20,
     })
     .unwrap();
-    let group = store.groups().unwrap().into_iter().find(|it| listed.unwrap()["group"] == it.get());
+    let group =
+        store.groups().unwrap().into_iter().find(|group| listed.unwrap()["group"] == group.get());
     let log = store.log(group.unwrap()).unwrap();
     (store, log)
 }

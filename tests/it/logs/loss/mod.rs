@@ -56,7 +56,7 @@ impl Frame {
 pub fn frames(site: &Site, node: usize) -> Vec<Frame> {
     let files = files_in(&site.cluster.nodes[node].data.join("segments"));
     let mut frames = Vec::new();
-    for path in files.into_iter().filter(|it| it.extension().is_some_and(|it| it == "log")) {
+    for path in files.into_iter().filter(|path| path.extension().is_some_and(|it| it == "log")) {
         let bytes = fs::read(&path).unwrap_or_default();
         let mut index: u64 = path.file_stem().unwrap().to_str().unwrap().parse().unwrap();
         let mut at = FILE_HEADER_BYTES;

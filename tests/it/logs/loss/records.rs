@@ -117,7 +117,7 @@ async fn a_lost_index_of_packs_is_rebuilt_and_a_lost_pack_is_named_by_its_offset
         site.run_ok(&format!("topic alter t {COMPACTED} --yes")).await;
         site.wait_for_compaction("t", 0).await;
         eventually("only a pack has the first records", async || {
-            frames(&site, 0).first().filter(|it| it.offset > 0).map(drop)
+            frames(&site, 0).first().filter(|frame| frame.offset > 0).map(drop)
         })
         .await;
         site.run_ok("topic alter t -c cleanup.policy=delete").await;
@@ -127,7 +127,7 @@ async fn a_lost_index_of_packs_is_rebuilt_and_a_lost_pack_is_named_by_its_offset
             let index = frames.iter().rposition(|it| it.payload.starts_with(b"OttlaIdx")).unwrap();
             frames[..=index]
                 .iter()
-                .rfind(|it| it.payload.starts_with(magic))
+                .rfind(|frame| frame.payload.starts_with(magic))
                 .unwrap()
                 .damage_payload();
         })

@@ -115,7 +115,7 @@ async fn a_lost_queue_update_delivers_its_jobs_again() {
     }
     produce(&site, 1).await;
     damage(&mut site, |frames| {
-        commands(frames).filter(|it| it.offset == 4).for_each(Frame::damage_payload);
+        commands(frames).filter(|frame| frame.offset == 4).for_each(Frame::damage_payload);
     })
     .await;
     let result = discard_loss(&site, 0, "entries before offset 4").await;
@@ -144,8 +144,8 @@ async fn evicted_records_outlast_the_loss_of_the_commands_that_listed_them() {
     produce(&site, 1).await;
     site.run_ok("topic alter t -c remote.storage.enable=true -c local.retention.bytes=1").await;
     eventually("the first segment is gone", async || {
-        site.tier_status("t", 0).await.filter(|it| it["restorable_end_offset"] == 1)?;
-        super::frames(&site, 0).first().filter(|it| it.offset == 1).map(drop)
+        site.tier_status("t", 0).await.filter(|status| status["restorable_end_offset"] == 1)?;
+        super::frames(&site, 0).first().filter(|frame| frame.offset == 1).map(drop)
     })
     .await;
     damage(&mut site, |frames| commands(frames).for_each(Frame::destroy)).await;

@@ -16,7 +16,8 @@ async fn no_authenticated_response_may_be_stored() {
     let mut paths = vec![format!("{RECORDS}?offset=0&max_records=1")];
     for (route, methods) in openapi["paths"].as_object().unwrap() {
         let route = route.replace("{cluster}", id.as_str().unwrap()).replace("{topic}", "t");
-        let segments = route.split('/').map(|it| if it.starts_with('{') { "0" } else { it });
+        let segments =
+            route.split('/').map(|segment| if segment.starts_with('{') { "0" } else { segment });
         paths.extend(methods.get("get").map(|_| segments.collect::<Vec<_>>().join("/")));
     }
     assert!(paths.len() > 50, "{paths:?}");

@@ -84,7 +84,8 @@ impl Node {
     }
 
     pub fn with_certificate(&self, certificate: &Path) -> Client {
-        let pem = [certificate, &certificate.with_extension("key")].map(|it| fs::read(it).unwrap());
+        let pem =
+            [certificate, &certificate.with_extension("key")].map(|path| fs::read(path).unwrap());
         self.builder().identity(Identity::from_pem(&pem.concat()).unwrap()).build().unwrap()
     }
 

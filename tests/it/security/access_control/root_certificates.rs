@@ -68,7 +68,7 @@ async fn plain_http_and_explicit_cas_work() {
     node.produce_as_admin("a").await;
     eventually("traces arrive", async || has_traces.load(Ordering::Relaxed).then_some(())).await;
 
-    let [ca, credentials] = ["ca.crt", "admin.password"].map(|it| node.security_dir.join(it));
+    let [ca, credentials] = ["ca.crt", "admin.password"].map(|name| node.security_dir.join(name));
     let ca = ca.to_str().unwrap();
     let credentials = credentials.to_str().unwrap();
     let list =

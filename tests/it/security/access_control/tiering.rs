@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 #[tokio::test(flavor = "multi_thread")]
 async fn the_tier_status_needs_describe_and_a_discard_needs_delete() {
     let dir = tempfile::tempdir().unwrap();
-    let [audit, tier] = ["audit.log", "tier"].map(|it| dir.path().join(it).display().to_string());
+    let [audit, tier] =
+        ["audit.log", "tier"].map(|name| dir.path().join(name).display().to_string());
     let node = Node::start(&["--audit-file", &audit, "--tier-location", &tier]).await;
     node.run("topic create secret -c remote.storage.enable=true").await;
     node.run("topic alter t -c remote.storage.enable=true").await;

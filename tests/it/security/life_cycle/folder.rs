@@ -78,7 +78,7 @@ impl Folder {
     pub fn issue_user(&self, user: &str) -> String {
         self.run(&format!("issue --user {user}"));
         ["crt", "key"]
-            .map(|it| self.read(&format!("user-{}.{it}", user.replace('/', "_"))))
+            .map(|extension| self.read(&format!("user-{}.{extension}", user.replace('/', "_"))))
             .concat()
     }
 

@@ -164,7 +164,8 @@ async fn the_ca_is_replaced_twice_under_load_and_revocations_stay_in_force() {
     folder.assert_refused("replace-ca start", "broker 2 is down");
     start_secured_node(&mut cluster, 1, &installed, &[]);
     cluster.wait_until_healthy().await;
-    let mut values: Vec<_> = cluster.read_all(0, "t", 0).await.into_iter().map(|it| it.1).collect();
+    let mut values: Vec<_> =
+        cluster.read_all(0, "t", 0).await.into_iter().map(|record| record.1).collect();
     values.dedup();
     assert_eq!(values, (0..*written.borrow()).map(|it| it.to_string()).collect::<Vec<_>>());
 }

@@ -192,7 +192,7 @@ impl Entry {
         for child in self.children(&self.path)? {
             let path = child?.path();
             if path.extension().is_some_and(|it| it == STAGING_EXTENSION) {
-                if fs::metadata(&path).is_ok_and(|it| is_abandoned(&it)) {
+                if fs::metadata(&path).is_ok_and(|metadata| is_abandoned(&metadata)) {
                     // If the removal fails, the next listing tries again.
                     drop(fs::remove_file(path));
                 }
@@ -216,7 +216,7 @@ impl Entry {
         let mut names = Vec::new();
         for child in self.children(&self.path)? {
             let child = child?;
-            if self.if_present(child.file_type())?.is_some_and(|it| it.is_dir()) {
+            if self.if_present(child.file_type())?.is_some_and(|kind| kind.is_dir()) {
                 names.extend(child.file_name().into_string());
             }
         }
@@ -236,7 +236,9 @@ impl Entry {
     /// Removes nested directories, up to the first one that is not empty or is at the top level.
     fn remove_empty<'a>(&self, innermost_first: impl Iterator<Item = &'a Path>) {
         for directory in innermost_first {
-            let depth = directory.strip_prefix(&self.root).map_or(0, |it| it.components().count());
+            let depth = directory
+                .strip_prefix(&self.root)
+                .map_or(0, |relative| relative.components().count());
             if depth <= 1 || fs::remove_dir(directory).is_err() {
                 return;
             }

@@ -288,7 +288,9 @@ impl<'a> Backup<'a> {
         inventory.topics.retain(|topic| {
             let added = backup.snapshot.cluster.add_topic(topic);
             added
-                .map_err(|it| backup.omit(it.kind, format!("topic {}: {}", topic.name, it.message)))
+                .map_err(|error| {
+                    backup.omit(error.kind, format!("topic {}: {}", topic.name, error.message));
+                })
                 .is_ok()
         });
         backup.snapshot.cluster.add_offsets(&inventory.topics, committed);
@@ -506,7 +508,9 @@ impl<'a> Backup<'a> {
         for (topic, name, error) in failed {
             match error {
                 _ if !self.topics.contains_key(&topic) => {}
-                PartitionSaveError::Source(it) | PartitionSaveError::Storage(it) => self.omit(it.kind, format!("{name}: {}", it.message)),
+                PartitionSaveError::Source(cause) | PartitionSaveError::Storage(cause) => {
+                    self.omit(cause.kind, format!("{name}: {}", cause.message));
+                }
                 PartitionSaveError::Stale => self.omit(
                     ErrorKind::Unavailable,
                     format!("{name}: tombstones expire before the backup can read them; raise delete.retention.ms"),

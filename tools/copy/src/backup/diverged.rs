@@ -82,7 +82,8 @@ impl Baseline {
         let mut adds_records = false;
         for (topic, logs) in topics.iter().filter(|(topic, _)| topic.existing.is_some()) {
             let ends: Vec<u64> = topic.partitions.iter().map(|it| it.end).collect();
-            adds_records |= logs.iter().zip(&ends).any(|(it, end)| *end < it.ends().high_watermark);
+            adds_records |=
+                logs.iter().zip(&ends).any(|(log, end)| *end < log.ends().high_watermark);
             baseline.ends.insert(topic.source.name.to_string(), ends);
         }
         // A restore that adds no records may be a rerun, so do not attribute the offsets of earlier

@@ -34,10 +34,11 @@ pub(super) async fn find(
             && earlier.without_tiered_records == current.without_tiered_records
             && (earlier.selection.is_none() || earlier.selection == current.selection)
             && topics.iter().all(|name| earlier.topic_id(name) == current.topic_id(name));
-        let has_commits = |it: &LackingPartition| {
-            let saved = earlier.topics.get(&it.topic).filter(|topic| topic.is_in_location);
-            let needed = saved.and_then(|_| earlier.partition(&it.topic, it.number)?.offsets_end);
-            needed.is_none_or(|needed| needed <= it.stable_end)
+        let has_commits = |lacking: &LackingPartition| {
+            let saved = earlier.topics.get(&lacking.topic).filter(|topic| topic.is_in_location);
+            let needed =
+                saved.and_then(|_| earlier.partition(&lacking.topic, lacking.number)?.offsets_end);
+            needed.is_none_or(|needed| needed <= lacking.stable_end)
         };
         let is_in_time = earlier.moment_ms.is_some_and(|ms| until.is_none_or(|until| ms <= until));
         if is_alike && is_in_time && lacking.iter().all(has_commits) {

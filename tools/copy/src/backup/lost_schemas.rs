@@ -54,7 +54,9 @@ async fn remove_known(ids: &mut Vec<SchemaId>, log: &impl Log) -> Result<(), Err
         from = page.next;
         for batch in &page.batches {
             let records = batch::records(batch);
-            for (_, record) in records.map_err(|it| batch::corruption_failure(&log.name(), &it))? {
+            for (_, record) in
+                records.map_err(|error| batch::corruption_failure(&log.name(), &error))?
+            {
                 // Skip a record that cannot be replayed, as the brokers do.
                 drop(catalog.replay(record.key.as_deref(), record.value.as_deref()));
             }

@@ -60,7 +60,7 @@ mod tests {
         let (mut files_max, mut rewritten) = (0, 0);
         for _backup in 0..BACKUPS {
             if let Some(first) = due_run(&files, 16 << 20) {
-                let bytes = files.drain(first..).map(|it| it.bytes).sum();
+                let bytes = files.drain(first..).map(|merged| merged.bytes).sum();
                 rewritten += bytes;
                 files.push(file(bytes));
             }

@@ -56,7 +56,8 @@ impl Fallback {
             for Commit { at, offset, .. } in commits {
                 let topic = at.topic.to_string();
                 let number = at.partition.0;
-                let log_start = snapshot.partition(&topic, number).map_or(0, |it| it.log_start);
+                let log_start =
+                    snapshot.partition(&topic, number).map_or(0, |saved| saved.log_start);
                 let known = known.get(&(group.to_owned(), topic.clone(), number));
                 let safe = log_start.max(known.copied().unwrap_or(0));
                 if safe < offset {
@@ -121,10 +122,10 @@ async fn find_earlier(
             continue;
         }
         let is_covered = |needed: fn(&SavedPartition) -> u64| {
-            lacking.iter().all(|it| {
-                let saved = earlier.partition(&it.topic, it.number);
-                earlier.topic_id(&it.topic) != snapshot.topic_id(&it.topic)
-                    || saved.is_none_or(|saved| needed(saved) <= it.stable_end)
+            lacking.iter().all(|partition| {
+                let saved = earlier.partition(&partition.topic, partition.number);
+                earlier.topic_id(&partition.topic) != snapshot.topic_id(&partition.topic)
+                    || saved.is_none_or(|saved| needed(saved) <= partition.stable_end)
             })
         };
         // Offsets that were ahead of their own backup are safe once a later one has their output.

@@ -272,8 +272,8 @@ impl Snapshot {
     /// Sets the lowest format version that can hold the content.
     pub(super) fn with_required_version(self) -> Self {
         let mut partitions = self.topics.values().flat_map(|topic| &topic.partitions);
-        let has_batches =
-            partitions.any(|it| it.transactions.as_ref().is_some_and(|it| it.has_batches));
+        let has_batches = partitions
+            .any(|partition| partition.transactions.as_ref().is_some_and(|it| it.has_batches));
         let has_replaced = self.replaced_offsets.as_ref().is_some_and(|it| !it.is_empty());
         let mut partitions = self.topics.values().flat_map(|topic| &topic.partitions);
         let version = if self.moment_ms.is_some() && partitions.any(SavedPartition::is_unfinished) {

@@ -70,7 +70,8 @@ pub(super) struct StateName {
 
 /// Returns the state with this name, if it names one.
 pub(super) fn parse_name(name: &str) -> Option<StateName> {
-    let numbered = name.rsplit_once('.').and_then(|(name, it)| Some((name, it.parse().ok()?)));
+    let numbered =
+        name.rsplit_once('.').and_then(|(name, suffix)| Some((name, suffix.parse().ok()?)));
     let (name, depth) = numbered.unwrap_or((name, 0));
     let deleted = name.strip_suffix(DELETED_SUFFIX);
     let cluster = deleted.unwrap_or(name).parse().ok()?;
@@ -89,7 +90,7 @@ impl Catalog {
         for id in names.iter().filter_map(|name| name.parse::<Uuid>().ok()) {
             let directory = format!("{cluster}/{id}");
             let is_deleted =
-                storage.children(&directory).await?.iter().any(|it| it == DELETED_FILE);
+                storage.children(&directory).await?.iter().any(|child| child == DELETED_FILE);
             let partitions = match read_partitions(storage, &directory).await {
                 // A sweep is removing the topic.
                 Err(error) if is_deleted && error.kind == ErrorKind::NotFound => continue,
@@ -97,7 +98,8 @@ impl Catalog {
             };
             let histories = histories_of(id, &partitions);
             if histories.is_empty() && !is_deleted && !storage.list(&directory).await?.is_empty() {
-                let damage = partitions.values().flatten().find_map(|it| it.as_ref().err());
+                let damage =
+                    partitions.values().flatten().find_map(|manifest| manifest.as_ref().err());
                 let reason = damage.map_or(NO_MANIFEST, String::as_str);
                 catalog.undescribed.push(format!("{directory}: {reason}"));
             }
@@ -200,7 +202,9 @@ fn histories_of(id: Uuid, partitions: &BTreeMap<u32, PartitionHistories>) -> Vec
         Some(StoredTopic { id, newest, partition_count, partitions })
     };
     let mut count = partitions.values().map(Vec::len).max().unwrap_or(0);
-    if history(0).is_some_and(|it| it.partitions.range(it.partition_count..).next().is_some()) {
+    if history(0)
+        .is_some_and(|current| current.partitions.range(current.partition_count..).next().is_some())
+    {
         count = count.max(2);
     }
     (0..count).filter_map(history).collect()

@@ -102,5 +102,5 @@ fn epoch_fork(old: &SavedPartition, new: &SavedPartition) -> Option<u64> {
         let epochs = epoch_at(&old.epochs, *offset).zip(epoch_at(&new.epochs, *offset));
         *offset < new.next && epochs.is_some_and(|(old, new)| old != new)
     };
-    old.epochs.iter().chain(&new.epochs).map(|it| it.start_offset).filter(differs).min()
+    old.epochs.iter().chain(&new.epochs).map(|epoch| epoch.start_offset).filter(differs).min()
 }

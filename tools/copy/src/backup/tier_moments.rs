@@ -64,7 +64,7 @@ fn at_moment(
         // A topic that the moment lacks counts as empty only if it is newer than the moment. An
         // older one was deleted or lost by then.
         if known.is_none() {
-            let (_, stored) = catalog.topics(0).find(|(_, it)| it.id == topic.id)?;
+            let (_, stored) = catalog.topics(0).find(|(_, stored)| stored.id == topic.id)?;
             if stored.newest.written_ms < time {
                 return None;
             }

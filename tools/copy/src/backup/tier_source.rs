@@ -65,7 +65,8 @@ impl TierSource<'_> {
         for number in 0..topic.partition_count {
             let mut omissions = Vec::new();
             let manifest = topic.partitions.get(&number).cloned();
-            let manifest = manifest.filter(|it| !it.as_ref().is_ok_and(|it| !it.tier.is_active));
+            let manifest = manifest
+                .filter(|read| !read.as_ref().is_ok_and(|manifest| !manifest.tier.is_active));
             let mut partition = match manifest.unwrap_or_else(|| Err("it has no manifest".into())) {
                 Ok(manifest) => self.partition(&manifest, &mut omissions).await?,
                 Err(reason) => {
@@ -174,7 +175,8 @@ impl TierSource<'_> {
 
     /// Returns the offsets that cannot be read, and removes the files that cannot be read at all.
     async fn find_damage(&self, files: &mut Vec<SavedFile>) -> Result<Vec<Gap>, Error> {
-        let objects = std::mem::take(files).into_iter().filter_map(|it| it.object.zip(it.name));
+        let objects =
+            std::mem::take(files).into_iter().filter_map(|file| file.object.zip(file.name));
         let reads = stream::iter(objects).map(|(object, path)| async move {
             let read = read_object(self.storage, &path, object).await?;
             Ok::<_, Error>((object, path, read.map(|it| it.damaged)))

@@ -122,10 +122,10 @@ fn state_entry(catalog: &Catalog, depth: usize) -> BackupListEntry {
         let manifest = |number| topic.partitions.get(&number)?.as_ref().ok();
         let manifests: Vec<_> = (0..topic.partition_count).map(manifest).collect();
         omitted.extend(manifests.contains(&None).then(|| format!("a manifest of {name}")));
-        let objects = manifests.iter().flatten().flat_map(|it| &it.tier.objects);
+        let objects = manifests.iter().flatten().flat_map(|manifest| &manifest.tier.objects);
         topics.push(TieredTopicEntry {
             topic: name.clone(),
-            end_offsets: manifests.iter().map(|it| it.map(|it| it.tier.end)).collect(),
+            end_offsets: manifests.iter().map(|manifest| manifest.map(|it| it.tier.end)).collect(),
             bytes: objects.map(Object::bytes).sum(),
             updated_ms: topic.newest.written_ms,
         });

@@ -287,8 +287,9 @@ impl<'a> BackupWriter<'a> {
         }
         let can_continue = match &saved.transactions {
             // The state of the transactions is known only at the end of the last file.
-            Some(it) => {
-                !it.has_batches || saved.files.last().is_some_and(|it| it.next == saved.next)
+            Some(transactions) => {
+                !transactions.has_batches
+                    || saved.files.last().is_some_and(|it| it.next == saved.next)
             }
             None => false,
         };

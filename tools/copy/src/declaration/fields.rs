@@ -67,7 +67,8 @@ impl DeclaredRule {
         let name = name.or_else(|| (resource == ResourceKind::Cluster).then(|| CLUSTER.to_owned()));
         let name = name.ok_or_else(|| E::missing_field("name"))?;
         // As a literal name, `orders-*` would make a denial match nothing.
-        let prefix = name.strip_suffix('*').filter(|it| is_prefix.is_none() && !it.is_empty());
+        let prefix =
+            name.strip_suffix('*').filter(|prefix| is_prefix.is_none() && !prefix.is_empty());
         let is_prefix = is_prefix.unwrap_or(prefix.is_some());
         let name = prefix.unwrap_or(&name).to_owned();
         Ok(Rule { principal, host, permission, operation, resource, name, is_prefix })

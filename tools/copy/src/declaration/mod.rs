@@ -200,7 +200,8 @@ impl Declaration {
 
     /// Reads the cluster-wide broker settings, users, ACLs and quotas.
     pub(crate) async fn read_cluster_wide(&mut self, client: &Client) -> Result<(), Error> {
-        let settings = client.cluster_config().await?.into_iter().filter(|it| !it.is_default);
+        let settings =
+            client.cluster_config().await?.into_iter().filter(|setting| !setting.is_default);
         self.settings = settings.map(|setting| (setting.name, setting.value)).collect();
         for user in client.users().await? {
             self.users.insert(user.name, UserDeclaration { admin: user.admin, roles: user.roles });

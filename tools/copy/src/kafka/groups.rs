@@ -115,7 +115,8 @@ impl KafkaCluster {
         // Take the layout first. If a topic is recreated during the read, its offsets then get the
         // old id and match no topic.
         let layout = self.layout();
-        let groups = self.groups().await?.into_iter().filter(|it| it.kind != GroupKind::Share);
+        let groups =
+            self.groups().await?.into_iter().filter(|group| group.kind != GroupKind::Share);
         let responses = stream::iter(groups).map(|group| async move {
             let request = offset_fetch::Request {
                 group_id: group.name.clone(),
@@ -123,7 +124,9 @@ impl KafkaCluster {
                 require_stable: pending == PendingCommits::Report,
                 ..Default::default()
             };
-            let response = self.call_coordinator(&group, 2..=7, &request, |it| it.error_code).await;
+            let response = self
+                .call_coordinator(&group, 2..=7, &request, |response| response.error_code)
+                .await;
             (group, response)
         });
         let mut responses = responses.in_order(CONCURRENT_REQUESTS_MAX);

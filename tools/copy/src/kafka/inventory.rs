@@ -63,7 +63,7 @@ impl KafkaCluster {
                     name: name.clone(),
                     id: topic.id,
                     replication_factor: topic.replication_factor,
-                    config: self.translated(topic.id).map(|it| it.values),
+                    config: self.translated(topic.id).map(|settings| settings.values),
                     origin: None,
                     partitions: (0..).zip(&topic.leaders).map(partition_ends).collect(),
                 }
@@ -75,7 +75,7 @@ impl KafkaCluster {
 
     /// Returns the warnings about the settings of a topic that do not carry over.
     pub(crate) fn setting_warnings(&self, topic: Uuid) -> Vec<String> {
-        self.translated(topic).map_or_default(|it| it.warnings)
+        self.translated(topic).map_or_default(|settings| settings.warnings)
     }
 
     fn translated(&self, topic: Uuid) -> Option<Translated> {
@@ -153,8 +153,10 @@ impl KafkaCluster {
         let mut bounds = Bounds::new();
         for topic in responses.flat_map(|response| response.topics) {
             let reported =
-                topic.partitions.iter().filter(|it| it.error_code == 0).filter_map(|it| {
-                    u32::try_from(it.partition_index).ok().zip(u64::try_from(it.offset).ok())
+                topic.partitions.iter().filter(|it| it.error_code == 0).filter_map(|partition| {
+                    u32::try_from(partition.partition_index)
+                        .ok()
+                        .zip(u64::try_from(partition.offset).ok())
                 });
             bounds.entry(topic.name).or_default().extend(reported);
         }

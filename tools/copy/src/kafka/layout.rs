@@ -53,7 +53,10 @@ impl Layout {
         if response.brokers.is_empty() {
             return Err(Error::new(ErrorKind::Unavailable, "the source reports no brokers"));
         }
-        let brokers = response.brokers.iter().map(|it| (it.node_id, address(&it.host, it.port)));
+        let brokers = response
+            .brokers
+            .iter()
+            .map(|broker| (broker.node_id, address(&broker.host, broker.port)));
         let brokers = brokers.collect();
         let mut topics = BTreeMap::new();
         for topic in response.topics {

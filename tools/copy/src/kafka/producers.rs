@@ -49,8 +49,9 @@ impl KafkaCluster {
         producers
             .retain(|it| it.current_txn_start_offset >= 0 && it.last_timestamp < written_before);
         let mut transactions = self.transactions_of(&producers).await;
-        transactions.retain(|it| {
-            it.transaction_state == "Ongoing" || it.transaction_state.starts_with("Prepare")
+        transactions.retain(|transaction| {
+            transaction.transaction_state == "Ongoing"
+                || transaction.transaction_state.starts_with("Prepare")
         });
         producers.retain(|it| transactions.iter().all(|known| known.producer_id != it.producer_id));
         let offset = producers.iter().map(|it| it.current_txn_start_offset).min()?;
@@ -83,6 +84,6 @@ impl KafkaCluster {
         let layout = self.layout();
         let lists =
             join_all(layout.brokers.values().map(|it| self.call(it, 0..=0, &request))).await;
-        lists.into_iter().flatten().flat_map(|it| it.transaction_states).collect()
+        lists.into_iter().flatten().flat_map(|response| response.transaction_states).collect()
     }
 }

@@ -40,7 +40,8 @@ impl KafkaCluster {
     /// Returns the share groups that read one of `topics`, without their other topics.
     pub(crate) async fn share_groups(&self, topics: &KnownEnds) -> Result<ShareGroups, Error> {
         self.retry(|| async {
-            let groups = self.groups().await?.into_iter().filter(|it| it.kind == GroupKind::Share);
+            let groups =
+                self.groups().await?.into_iter().filter(|group| group.kind == GroupKind::Share);
             let reads = stream::iter(groups).map(|group| async move {
                 let read = self.read_share_group(&group, topics).await;
                 (group, read)

@@ -45,7 +45,7 @@ impl Snapshot {
                 Ok((topics, stable))
             })
             .await?;
-        let ends = topics.iter().map(|it| (it.name.clone(), (it.id, end_offsets(it))));
+        let ends = topics.iter().map(|topic| (topic.name.clone(), (topic.id, end_offsets(topic))));
         let ends: BTreeMap<_, _> = ends.collect();
         if let Some(missing) = names.iter().find(|name| !ends.contains_key(**name)) {
             return Err(missing_topic_failure(missing));

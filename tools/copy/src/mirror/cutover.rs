@@ -310,7 +310,9 @@ impl Cutover<'_> {
             }
         }
         if !deleted.is_empty() {
-            for active in self.target.client().groups().await?.iter().filter(|it| it.members > 0) {
+            for active in
+                self.target.client().groups().await?.iter().filter(|group| group.members > 0)
+            {
                 deleted.remove(active.group.as_str());
             }
         }

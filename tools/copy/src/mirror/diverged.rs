@@ -73,7 +73,8 @@ impl Pairs {
 
     /// Returns the source's offsets under the ids of the copies.
     pub(super) fn translate(&self, source: &Offsets) -> Rows {
-        let copies: BTreeMap<Uuid, Uuid> = self.0.iter().map(|(copy, it)| (it.1, *copy)).collect();
+        let copies: BTreeMap<Uuid, Uuid> =
+            self.0.iter().map(|(copy, original)| (original.1, *copy)).collect();
         let rows = source.rows.iter().filter_map(|((group, id, number), position)| {
             Some(((group.clone(), *copies.get(id)?, *number), position.clone()))
         });
@@ -84,7 +85,7 @@ impl Pairs {
         let source = self.translate(source);
         let copied = target.rows.iter().filter(|((_, id, _), _)| self.0.contains_key(id));
         let ahead =
-            copied.filter(|(key, (offset, _))| source.get(key).is_none_or(|it| it.0 < *offset));
+            copied.filter(|(key, (offset, _))| source.get(key).is_none_or(|row| row.0 < *offset));
         ahead.map(|(key, _)| (key.clone(), source.get(key).cloned())).collect()
     }
 
@@ -272,7 +273,7 @@ impl Follower {
     pub(super) fn remember(&mut self, desired: &Rows, target: &Offsets) {
         self.own.retain(|key, _| target.rows.contains_key(key));
         for (key, (offset, _)) in desired {
-            if target.rows.get(key).is_some_and(|it| it.0 == *offset) {
+            if target.rows.get(key).is_some_and(|row| row.0 == *offset) {
                 self.own.insert(key.clone(), *offset);
             }
         }
@@ -313,7 +314,7 @@ impl Follower {
     }
 
     fn is_own(&self, key: &GroupPartitionKey, target: &Offsets) -> bool {
-        self.own.get(key).is_some_and(|own| target.rows.get(key).is_some_and(|it| it.0 == *own))
+        self.own.get(key).is_some_and(|own| target.rows.get(key).is_some_and(|row| row.0 == *own))
     }
 }
 
@@ -324,11 +325,11 @@ pub(super) fn differences(
     [before, after]: [&Offsets; 2],
     target: &Offsets,
 ) -> BTreeMap<GroupPartitionKey, [Option<u64>; 2]> {
-    let [before, after] = [before, after].map(|it| pairs.translate(it));
+    let [before, after] = [before, after].map(|offsets| pairs.translate(offsets));
     let copied = target.rows.keys().filter(|(_, id, _)| pairs.0.contains_key(id));
     let differences = copied.chain(after.keys()).filter_map(|key| {
         let [first, last, copy] =
-            [&before, &after, &target.rows].map(|it| it.get(key).map(|it| it.0));
+            [&before, &after, &target.rows].map(|rows| rows.get(key).map(|row| row.0));
         (!(first.min(last)..=first.max(last)).contains(&copy)).then(|| (key.clone(), [last, copy]))
     });
     differences.collect()

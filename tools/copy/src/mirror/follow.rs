@@ -300,8 +300,8 @@ async fn follow_topic(mirror: &Mirror<'_>, name: String, mut observed: SourceTop
 }
 
 fn has_same_shape(left: Option<&InventoryTopic>, right: Option<&InventoryTopic>) -> bool {
-    let [left, right] =
-        [left, right].map(|topic| topic.map(|it| (it.id, it.partitions.len(), &it.config)));
+    let [left, right] = [left, right]
+        .map(|topic| topic.map(|topic| (topic.id, topic.partitions.len(), &topic.config)));
     left == right
 }
 
@@ -320,8 +320,8 @@ async fn copy_until_changed(
         .map(|(number, copy)| follow_partition(mirror, number, copy, observed.clone()))
         .collect();
     let is_reshaped = |topic: &Option<InventoryTopic>| {
-        topic.as_ref().is_none_or(|it| {
-            (it.id, it.partitions.len(), it.config.as_ref())
+        topic.as_ref().is_none_or(|polled| {
+            (polled.id, polled.partitions.len(), polled.config.as_ref())
                 != (source.id, source.partitions.len(), Some(&source.config))
         })
     };

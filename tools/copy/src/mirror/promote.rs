@@ -562,8 +562,8 @@ async fn high_watermarks(
 ) -> Result<HighWatermarks, Error> {
     let topics = cluster.inventory().await?.topics.into_iter();
     let selected = topics.filter(|topic| names.contains(topic.name.as_str()));
-    let ends = selected.map(|it| {
-        (it.name, it.partitions.iter().map(|ends| ends.map(|it| it.high_watermark)).collect())
+    let ends = selected.map(|topic| {
+        (topic.name, topic.partitions.iter().map(|ends| ends.map(|it| it.high_watermark)).collect())
     });
     Ok(ends.collect())
 }

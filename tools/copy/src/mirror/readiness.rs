@@ -112,15 +112,16 @@ impl Readiness {
             let stable = stable.get(&topic.name);
             let ends = (0..).zip(end_offsets(topic));
             ends.filter(move |(number, end)| {
-                stable.and_then(|it| it.get(number)).is_some_and(|it| it < end)
+                stable.and_then(|it| it.get(number)).is_some_and(|offset| offset < end)
             })
             .map(move |(number, _)| (topic, number))
         });
         let checks = stream::iter(open.collect::<Vec<_>>())
             .map(|(topic, number)| kafka.hanging_transaction(&topic.name, topic.id, number));
         let hanging: Vec<_> = checks.buffered(CONCURRENT_REQUESTS_MAX).collect().await;
-        self.blockers
-            .extend(hanging.into_iter().flatten().map(|it| Error::new(ErrorKind::Conflict, it)));
+        self.blockers.extend(
+            hanging.into_iter().flatten().map(|message| Error::new(ErrorKind::Conflict, message)),
+        );
     }
 
     fn check_registry(&mut self, mirror: &Mirror<'_>, kafka: &KafkaCluster) {

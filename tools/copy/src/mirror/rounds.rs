@@ -142,9 +142,9 @@ fn goals(
             let Some(end) = end_of(name, (*id, number)) else { continue };
             let ends = moment.ends(*id, number);
             let is_blocked = ends.last_stable_offset < ends.high_watermark
-                && previous.map(|it| it.ends(*id, number)).is_some_and(|it| {
-                    it.last_stable_offset == ends.last_stable_offset
-                        && it.last_stable_offset < it.high_watermark
+                && previous.map(|it| it.ends(*id, number)).is_some_and(|earlier| {
+                    earlier.last_stable_offset == ends.last_stable_offset
+                        && earlier.last_stable_offset < earlier.high_watermark
                 });
             let goal = if is_blocked { u64::MAX } else { ends.commits_end };
             ranges.insert((*id, number), end..goal.min(ends.high_watermark));

@@ -272,9 +272,9 @@ impl Source {
     /// topic for this user.
     pub(super) async fn registry_end(&self) -> Result<Option<(Uuid, u64)>, Error> {
         match &self.cluster {
-            Cluster::Ottla(cluster) => {
-                Ok(schemas::history(cluster).await?.map(|it| (it.topic_id, it.ends.high_watermark)))
-            }
+            Cluster::Ottla(cluster) => Ok(schemas::history(cluster)
+                .await?
+                .map(|history| (history.topic_id, history.ends.high_watermark))),
             Cluster::Kafka(cluster) => {
                 let Some(id) = cluster.topic_id(registry::TOPIC) else { return Ok(None) };
                 Ok(Some((id, cluster.high_watermark(registry::TOPIC, id, 0).await?)))
@@ -333,7 +333,7 @@ impl Log for SourceLog<'_> {
 
     async fn history(&self) -> Result<History, Error> {
         if let Some(history) =
-            self.staged.lock().get(&self.place).and_then(|it| it.1.history.clone())
+            self.staged.lock().get(&self.place).and_then(|entry| entry.1.history.clone())
         {
             return Ok(history);
         }

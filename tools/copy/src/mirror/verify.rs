@@ -154,8 +154,9 @@ async fn compare_offsets(
     let before = source.offsets().await?;
     let copies = target.inventory().await?.topics;
     let pairs = Pairs::of(&source.poll(is_selected).await?.topics, &copies);
-    let is_claimed =
-        |it: &InventoryTopic| it.origin.as_ref().is_some_and(|it| it.state == CopyState::Claimed);
+    let is_claimed = |topic: &InventoryTopic| {
+        topic.origin.as_ref().is_some_and(|it| it.state == CopyState::Claimed)
+    };
     let wait = if copies.iter().any(is_claimed) { CATCH_UP_WAIT } else { Duration::ZERO };
     let deadline = Instant::now() + wait;
     loop {
@@ -169,8 +170,8 @@ async fn compare_offsets(
             continue;
         }
         for (key, offsets) in differences.iter().filter(|(key, _)| related.contains_key(*key)) {
-            let [original, mirrored] =
-                offsets.map(|it| it.map_or("no offset".to_owned(), |it| format!("offset {it}")));
+            let [original, mirrored] = offsets
+                .map(|it| it.map_or("no offset".to_owned(), |offset| format!("offset {offset}")));
             let (group, name) = (&key.0, pairs.name(key));
             let description =
                 format!("group {group:?} has {original} in {name}, but {mirrored} in its copy");
@@ -196,7 +197,8 @@ impl Verifier<'_> {
     ) -> Result<Comparison, Error> {
         let (_, partition) = source.topic_partition();
         let copy = RemoteLog::new(self.target, topic, target.id, partition.0);
-        let polled = usize::try_from(partition.0).ok().and_then(|it| *topic.partitions.get(it)?);
+        let polled =
+            usize::try_from(partition.0).ok().and_then(|index| *topic.partitions.get(index)?);
         // The copy is read first, so that a running mirror cannot have carried it beyond the
         // source's end.
         let mut copied = copy.history().await?;

@@ -82,7 +82,9 @@ async fn may_be_split(target: &RemoteCluster, names: &BTreeSet<&str>) -> Result<
         if names.contains(topic.name.as_str()) {
             let name = parse_topic_name(&topic.name)?;
             partitions.extend(
-                (0..).take(topic.partitions.len()).map(|it| (name.clone(), PartitionId(it))),
+                (0..)
+                    .take(topic.partitions.len())
+                    .map(|number| (name.clone(), PartitionId(number))),
             );
         }
     }
@@ -91,7 +93,7 @@ async fn may_be_split(target: &RemoteCluster, names: &BTreeSet<&str>) -> Result<
     }
     let checks = stream::iter(partitions).map(|(name, number)| async move {
         let history = target.history(&name, number, false).await;
-        history.map_or(true, |it| it.transactions.is_some_and(|it| it.commits_end > 0))
+        history.map_or(true, |history| history.transactions.is_some_and(|it| it.commits_end > 0))
     });
     Ok(checks.buffer_unordered(CONCURRENT_REQUESTS_MAX).any(std::future::ready).await)
 }

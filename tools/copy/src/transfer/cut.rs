@@ -115,8 +115,11 @@ pub(crate) async fn check<L: ClusterLog>(
     if let Some(source) = source {
         held_back::add_causes(source.client(), &mut held).await;
     }
-    report.left_out =
-        held.iter().zip(held_from).map(|(it, from)| describe_left_out(it, from)).collect();
+    report.left_out = held
+        .iter()
+        .zip(held_from)
+        .map(|(partition, from)| describe_left_out(partition, from))
+        .collect();
     if with_commits > 1 && !with_later_commits.is_empty() {
         report.caveats.push(describe_split(&with_later_commits));
     }

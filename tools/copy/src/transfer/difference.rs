@@ -156,7 +156,7 @@ impl<S: Log, C: Log> LogPair<'_, S, C> {
         let differences = suspects.iter().filter_map(|key| {
             let last = [originals.get(key), mirrored.get(key)];
             // A record after the compared offsets lets compaction remove all earlier ones.
-            if last.iter().flatten().any(|it| it.offset >= self.offsets.end) {
+            if last.iter().flatten().any(|record| record.offset >= self.offsets.end) {
                 return None;
             }
             match last.map(|last| last.filter(|it| it.has_value).map(|it| it.offset)) {

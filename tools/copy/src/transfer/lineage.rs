@@ -69,7 +69,7 @@ pub(crate) fn epochs_agree(
     let starts = recorded.iter().chain(source).map(|start| start.start_offset);
     let mut boundaries = starts.chain([range.start]).filter(|offset| range.contains(offset));
     boundaries.all(|boundary| {
-        epoch_at(source, boundary).is_none_or(|it| epoch_at(recorded, boundary) == Some(it))
+        epoch_at(source, boundary).is_none_or(|epoch| epoch_at(recorded, boundary) == Some(epoch))
     })
 }
 

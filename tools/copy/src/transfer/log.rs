@@ -415,8 +415,9 @@ impl<'a, L: Log> Cursor<'a, L> {
         while self.records.is_empty() {
             if let Some(next) = self.batches.pop_front() {
                 let records = batch::records(&next);
-                self.records =
-                    records.map_err(|it| batch::corruption_failure(&self.log.name(), &it))?.into();
+                self.records = records
+                    .map_err(|error| batch::corruption_failure(&self.log.name(), &error))?
+                    .into();
                 self.records.retain(|(offset, _)| self.range.contains(offset));
             } else if self.unread.is_empty() {
                 break;

@@ -63,7 +63,9 @@ async fn shows_record(
         let is_own = |it: &&RecordBatch| it.is_transactional() && it.producer_id() == producer_id;
         for own in page.batches.iter().filter(is_own) {
             let records = batch::records(own);
-            for (offset, _) in records.map_err(|it| batch::corruption_failure(&copy.name(), &it))? {
+            for (offset, _) in
+                records.map_err(|error| batch::corruption_failure(&copy.name(), &error))?
+            {
                 if shown.seek(offset).await?.is_some() {
                     return Ok(true);
                 }

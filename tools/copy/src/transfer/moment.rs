@@ -24,10 +24,15 @@ impl Moment {
         let deadline = tokio::time::Instant::now() + client.timeout();
         let moment: api::Moment = client.send(&Call::get("/v1/moment"), deadline).await?.json()?;
         let rows = moment.offsets.into_iter();
-        let rows = rows.map(|it| ((it.group, it.topic_id, it.partition), (it.offset, it.metadata)));
+        let rows =
+            rows.map(|row| ((row.group, row.topic_id, row.partition), (row.offset, row.metadata)));
         Ok(Self {
             taken_at_ms: moment.taken_at_ms,
-            topics: moment.topics.into_iter().map(|it| (it.id, (it.name, it.partitions))).collect(),
+            topics: moment
+                .topics
+                .into_iter()
+                .map(|topic| (topic.id, (topic.name, topic.partitions)))
+                .collect(),
             offsets: Offsets {
                 rows: rows.collect(),
                 hidden_groups: moment.hidden_groups.unwrap_or(0),

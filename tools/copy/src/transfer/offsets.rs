@@ -35,7 +35,7 @@ pub(crate) async fn read(remote: &RemoteCluster) -> Result<Offsets, Error> {
         offsets.hidden_groups += page.hidden_groups.unwrap_or(0);
         let rows = page.offsets.into_iter();
         offsets.rows.extend(
-            rows.map(|it| ((it.group, it.topic_id, it.partition), (it.offset, it.metadata))),
+            rows.map(|row| ((row.group, row.topic_id, row.partition), (row.offset, row.metadata))),
         );
     }
     Ok(offsets)

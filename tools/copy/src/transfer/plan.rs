@@ -93,7 +93,7 @@ impl Planner<'_> {
         );
         let values = shape.config.iter().map(|(name, value)| (name, Some(value)));
         settings::check(values)
-            .map_err(|it| Error::new(ErrorKind::Other, format!("{name}: {it}")))?;
+            .map_err(|error| Error::new(ErrorKind::Other, format!("{name}: {error}")))?;
         let mut plan = TopicPlan {
             partitions: vec![self.empty_partition(&source); logs.len()],
             source,

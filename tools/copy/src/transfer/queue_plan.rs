@@ -206,7 +206,8 @@ impl QueuePlanner {
             }
         }
         let added_topics = current.map(|view| topics.get(view.summary.topics.len()..));
-        let added_topics = added_topics.flatten().filter(|it| !it.is_empty()).map(<[_]>::to_vec);
+        let added_topics =
+            added_topics.flatten().filter(|added| !added.is_empty()).map(<[_]>::to_vec);
         spec.topics = current.is_none_or(|view| view.summary.topics != topics).then_some(topics);
         if spec != QueueSpec::default() {
             plan.steps.push(QueueStep {

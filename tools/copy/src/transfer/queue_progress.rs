@@ -60,10 +60,10 @@ pub(crate) async fn statuses(
         Err(client::Error::Refused { status: 404, .. }) => Vec::new(),
         response => response?.json::<Response>()?.partitions,
     };
-    let key = |it: &ProgressStatus| ProgressKey {
+    let key = |status: &ProgressStatus| ProgressKey {
         queue: queue.to_owned(),
-        topic: it.topic.clone(),
-        partition: it.partition,
+        topic: status.topic.clone(),
+        partition: status.partition,
     };
     Ok(partitions.into_iter().map(|status| (key(&status), status)).collect())
 }

@@ -74,7 +74,10 @@ pub(crate) fn may_name_schemas(batch: &RecordBatch) -> bool {
 /// Returns whether a record of a batch starts with a schema id, or has one in a header.
 pub(crate) fn names_schemas(batch: &RecordBatch) -> bool {
     let names_schema = |record: RecordRef<'_>| {
-        [record.key, record.value].into_iter().flatten().any(|it| Frame::parse(it, None).is_some())
+        [record.key, record.value]
+            .into_iter()
+            .flatten()
+            .any(|bytes| Frame::parse(bytes, None).is_some())
             || record.headers().any(|(name, _)| name == KEY_HEADER || name == VALUE_HEADER)
     };
     let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX).ok().filter(|_| !batch.is_control());

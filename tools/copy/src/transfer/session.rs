@@ -192,7 +192,8 @@ impl<'a> Session<'a> {
     fn claim(&self, plan: &TopicPlan) -> Claim {
         let may_be_promoted =
             self.kind == CopyKind::Restore || self.options.adopt.contains(&plan.source.name);
-        let epochs = (0..).zip(&plan.partitions).filter(|(_, it)| !it.epochs.is_empty());
+        let epochs =
+            (0..).zip(&plan.partitions).filter(|(_, partition)| !partition.epochs.is_empty());
         Claim {
             session: self.id,
             session_timeout_ms: self.options.timeout.as_millis().try_into().unwrap_or(0),

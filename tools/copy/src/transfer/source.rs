@@ -53,7 +53,9 @@ pub(crate) fn visible_config(topic: &InventoryTopic) -> Result<&BTreeMap<String,
 pub(crate) fn with_topic_name(topic: &str, failure: Error) -> Error {
     let is_name_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     let mut words = failure.message.split(|c| !is_name_char(c));
-    if words.any(|word| word == topic || word.rsplit_once('-').is_some_and(|(it, _)| it == topic)) {
+    if words
+        .any(|word| word == topic || word.rsplit_once('-').is_some_and(|(name, _)| name == topic))
+    {
         return failure;
     }
     Error { message: format!("topic {topic}: {}", failure.message), ..failure }

@@ -88,8 +88,10 @@ mod tests {
 
     #[test]
     fn only_the_links_of_an_isolated_node_are_held() {
-        let isolate = |it| {
-            Members::from([1, 2, 3].map(|id| (id, Member { pid: None, is_isolated: id == it })))
+        let isolate = |isolated| {
+            Members::from(
+                [1, 2, 3].map(|id| (id, Member { pid: None, is_isolated: id == isolated })),
+            )
         };
         for (source, target, expected) in [
             (Source::Node(1), 2, true),

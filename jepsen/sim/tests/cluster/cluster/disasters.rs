@@ -57,8 +57,10 @@ impl Cluster {
         let directory =
             manifest_directory(image.cluster(), image.topic(topic).unwrap().id, partition);
         let stored = self.bucket().objects();
-        let paths =
-            stored.keys().map(String::as_str).filter(|it| it.starts_with(&format!("{directory}/")));
+        let paths = stored
+            .keys()
+            .map(String::as_str)
+            .filter(|path| path.starts_with(&format!("{directory}/")));
         let name = ManifestListing::of(paths).names.pop().expect("the partition has no manifest");
         let Manifest { tier, .. } =
             Manifest::decode(&stored[&format!("{directory}/{name}")]).unwrap();

@@ -506,7 +506,9 @@ impl Cluster {
             }
             // A removed voter becomes an observer first, and a later step drops it.
             let observers = broker.cluster().metadata_quorum().observers;
-            if let Some((gone, _)) = observers.iter().find(|it| !self.nodes().contains(&it.0)) {
+            if let Some((gone, _)) =
+                observers.iter().find(|observer| !self.nodes().contains(&observer.0))
+            {
                 return Some(format!("node {id} still has node {gone} in the metadata group"));
             }
         }

@@ -141,7 +141,11 @@ impl Cluster {
     /// in which it was moved.
     fn hosts_sole_replica(&self, node: NodeId) -> bool {
         self.brokers().any(|(_, broker)| {
-            broker.cluster().metadata().hosted_by(node).any(|(_, it)| it.replicas == [node])
+            broker
+                .cluster()
+                .metadata()
+                .hosted_by(node)
+                .any(|(_, partition)| partition.replicas == [node])
         })
     }
 
@@ -178,7 +182,8 @@ impl Cluster {
     async fn execute_step(&mut self, node: NodeId, step: Step, image: &Image) -> bool {
         match step {
             Step::Begin(operation) => {
-                let states: Vec<&str> = self.states().await.iter().map(|it| it.name()).collect();
+                let states: Vec<&str> =
+                    self.states().await.iter().map(|state| state.name()).collect();
                 self.coverage.record(operation.name(), &states);
             }
             Step::Join => {

@@ -32,7 +32,8 @@ impl Cluster {
         let partitions = image.topics().flat_map(|(_, topic)| topic.partitions.iter());
         let placements = partitions.chain(image.coordinators().map(|(_, it)| it));
         let voters = broker.cluster().metadata_quorum().voters;
-        let voters = ("the metadata group".to_owned(), voters.iter().map(|it| it.0).collect());
+        let voters =
+            ("the metadata group".to_owned(), voters.iter().map(|voter| voter.0).collect());
         let mut groups =
             placements.map(|it| (image.name_of(it.group), it.replicas.clone())).chain([voters]);
         let racks = self.rack_count(self.nodes());

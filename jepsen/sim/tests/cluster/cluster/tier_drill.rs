@@ -224,8 +224,10 @@ impl Cluster {
             assert!(!is_skipped, "a Kafka consumer would skip a missing object: {result:?}");
         }
         let statuses = broker.tiering().cluster_status().await;
-        let mut unreadable =
-            statuses.iter().flat_map(|it| &it.partitions).flat_map(|it| &it.unreadable);
+        let mut unreadable = statuses
+            .iter()
+            .flat_map(|it| &it.partitions)
+            .flat_map(|partition| &partition.unreadable);
         assert!(unreadable.any(|it| it.first_offset == 0), "a missing object is not reported");
         let health = broker.cluster().health_report(BLOCKING_AGE_MS).await;
         assert!(health.broken.is_empty(), "a missing object stopped replicas: {:?}", health.broken);

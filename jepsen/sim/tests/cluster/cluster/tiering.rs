@@ -62,9 +62,10 @@ impl Cluster {
             sleep(POLL_INTERVAL).await;
             let statuses = self.brokers().map(|(_, broker)| broker.tiering().local_status());
             let partitions: Vec<_> = statuses.flat_map(|status| status.partitions).collect();
-            let pending = partitions.iter().find(|it| {
-                let is_local = it.local_start_offset < it.remote_end_offset || it.unsaved_ms > 0;
-                it.upload_lag_bytes > 0 || (is_due && is_local)
+            let pending = partitions.iter().find(|partition| {
+                let is_local = partition.local_start_offset < partition.remote_end_offset
+                    || partition.unsaved_ms > 0;
+                partition.upload_lag_bytes > 0 || (is_due && is_local)
             });
             if pending.is_none() && !partitions.is_empty() {
                 for partition in partitions.into_iter().filter(|it| it.objects > 0) {
@@ -95,7 +96,9 @@ impl Cluster {
             let count: u64 = partitions.iter().map(|it| it.objects).sum();
             let bytes: u64 = partitions.iter().map(|it| it.remote_bytes).sum();
             let stored = self.bucket().record_objects();
-            if stored.len() as u64 == count && stored.iter().map(|it| it.1).sum::<u64>() == bytes {
+            if stored.len() as u64 == count
+                && stored.iter().map(|object| object.1).sum::<u64>() == bytes
+            {
                 return;
             }
             assert!(

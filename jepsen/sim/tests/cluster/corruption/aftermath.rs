@@ -60,7 +60,8 @@ struct Trial {
 pub async fn simulate(run: Run, name: &str) -> Summary {
     let mut rng = StdRng::seed_from_u64(run.seed);
     let drawn = OPERATIONS[usize::try_from(run.seed).unwrap() % OPERATIONS.len()];
-    let (name, operation) = OPERATIONS.into_iter().find(|it| it.0 == name).unwrap_or(drawn);
+    let (name, operation) =
+        OPERATIONS.into_iter().find(|(known, _)| *known == name).unwrap_or(drawn);
     let engine = engine_of(&run);
     let nodes = Nodes::of(4, engine, operation == Operation::Eviction, &run).await;
     let rng = StdRng::seed_from_u64(rng.random());
@@ -119,7 +120,7 @@ impl Trial {
 
     async fn is_deleted_key_gone(&self) -> bool {
         let page = self.nodes.call(&format!("GET {PARTITION}/records?offset=0"), Value::Null).await;
-        page["records"].as_array().unwrap().iter().all(|it| it["key"] != "gone")
+        page["records"].as_array().unwrap().iter().all(|record| record["key"] != "gone")
     }
 
     /// Every fourth write is a transaction that aborts after its record was appended.
@@ -216,13 +217,16 @@ impl Trial {
 
     async fn await_health(&self) {
         let settled = async || {
-            let it = self.nodes.get("/v1/cluster/health").await?;
-            assert!(!it.to_string().contains("ottla topic discard"), "a loss is reported: {it}");
-            if it["healthy"] == true || it["differing"] != json!([]) {
-                return Ok(it);
+            let health = self.nodes.get("/v1/cluster/health").await?;
+            assert!(
+                !health.to_string().contains("ottla topic discard"),
+                "a loss is reported: {health}"
+            );
+            if health["healthy"] == true || health["differing"] != json!([]) {
+                return Ok(health);
             }
             sleep(Duration::from_secs(1)).await;
-            Err(it.to_string())
+            Err(health.to_string())
         };
         let differing = until(REBUILD_WAIT, "unhealthy", settled).await["differing"].take();
         assert!(differing == json!([]), "replicas differ: {differing}");

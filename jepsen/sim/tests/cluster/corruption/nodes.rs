@@ -170,7 +170,7 @@ impl Stage for Nodes {
     }
 
     async fn start_successor(&mut self, node: u64) -> u64 {
-        self.topology.nodes.retain(|it| it.0 != node);
+        self.topology.nodes.retain(|id| id.0 != node);
         self.topology.nodes.push(SUCCESSOR);
         self.start(&[SUCCESSOR.0]).await;
         SUCCESSOR.0

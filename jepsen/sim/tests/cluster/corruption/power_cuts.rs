@@ -129,7 +129,7 @@ async fn interrupt_writes(nodes: &mut Nodes, bytes: usize, rng: &mut StdRng) -> 
                 .as_array()
                 .unwrap()
                 .iter()
-                .map(|it| it["high_watermark"].as_u64());
+                .map(|partition| partition["high_watermark"].as_u64());
             ends.zip(acknowledged.borrow().iter())
                 .all(|(end, acknowledged)| end >= Some(*acknowledged))
         })

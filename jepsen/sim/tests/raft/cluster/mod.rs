@@ -125,7 +125,11 @@ impl Cluster {
         sleep(IDLE_PERIOD).await;
         let roles = |cluster: &Self| -> Vec<_> {
             let leaders = cluster.groups.iter().map(|group| cluster.leader(group.id()).unwrap());
-            leaders.map(|it| (it.id(), it.role(), it.is_quiescent(), it.has_quorum())).collect()
+            leaders
+                .map(|leader| {
+                    (leader.id(), leader.role(), leader.is_quiescent(), leader.has_quorum())
+                })
+                .collect()
         };
         let before = roles(self);
         assert!(
@@ -145,7 +149,12 @@ impl Cluster {
     pub async fn check_leader_spread(&mut self) {
         self.wait_converged().await;
         let led_by = |cluster: &Self, node| -> BTreeSet<GroupId> {
-            cluster.replicas_of(node).into_iter().filter(is_leader).map(|it| it.id()).collect()
+            cluster
+                .replicas_of(node)
+                .into_iter()
+                .filter(is_leader)
+                .map(|replica| replica.id())
+                .collect()
         };
         let mut survivors = self.env.nodes.clone();
         let killed = survivors.remove(self.rng.random_range(0..survivors.len()));

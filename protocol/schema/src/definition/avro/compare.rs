@@ -189,8 +189,8 @@ impl Comparison<'_, '_> {
                     .iter()
                     .map(|(name, it)| (it.schema, given.get(name).or(it.default.as_ref())))
                     .collect(),
-                (Content::Enum { symbols, .. }, Value::String(it)) => {
-                    return Ok(symbols.contains(it));
+                (Content::Enum { symbols, .. }, Value::String(symbol)) => {
+                    return Ok(symbols.contains(symbol));
                 }
                 (content, _) => {
                     return Ok(matches!(content, Content::Fixed(_)) && value.is_string());

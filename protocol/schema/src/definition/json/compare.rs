@@ -155,7 +155,7 @@ impl<'a> Comparison<'a, '_> {
             return Err(Stop::Mismatch);
         }
         if !self.report.is_full() && self.explained.insert(self.pair(reader, writer)) {
-            self.nested(|it| it.check_node(reader, writer, mode))?;
+            self.nested(|comparison| comparison.check_node(reader, writer, mode))?;
         }
         Ok(())
     }
@@ -173,7 +173,8 @@ impl<'a> Comparison<'a, '_> {
         let start = self.accepted.len();
         self.accepted.push(Rc::clone(&pair));
         self.verdicts.insert(Rc::clone(&pair), true);
-        let verdict = holds(self.nested(|it| it.check_node(reader, writer, &Mode::Trial)))?;
+        let verdict =
+            holds(self.nested(|comparison| comparison.check_node(reader, writer, &Mode::Trial)))?;
         if !verdict {
             for withdrawn in self.accepted.drain(start..) {
                 self.verdicts.remove(&withdrawn);
@@ -267,7 +268,7 @@ impl<'a> Comparison<'a, '_> {
             let mut writer = writer.and([*branch], self.report)?;
             writer.position = position;
             if writer.facts.types != Types::NONE {
-                self.nested(|it| it.prove(goal, &writer, mode))?;
+                self.nested(|comparison| comparison.prove(goal, &writer, mode))?;
             }
         }
         Ok(())
@@ -343,7 +344,8 @@ impl<'a> Comparison<'a, '_> {
         writer: &Writer<'a>,
         mode: &Mode,
     ) -> Outcome {
-        let was_exclusive = writer.parts().flat_map(|part| &part.choices).any(|it| it.is_exclusive);
+        let was_exclusive =
+            writer.parts().flat_map(|part| &part.choices).any(|choice| choice.is_exclusive);
         if !choice.is_exclusive || was_exclusive || writer.undecided().next().is_none() {
             return Ok(());
         }

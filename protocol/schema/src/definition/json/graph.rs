@@ -221,8 +221,9 @@ impl Types {
 
     /// Returns the members of the set, with all numbers as one.
     pub(super) fn members(self) -> impl Iterator<Item = Self> {
-        let kinds = Self::NAMES.into_iter().map(|(_, kind)| kind).filter(|it| *it != Self::INTEGER);
-        kinds.map(move |kind| self.and(kind)).filter(|it| *it != Self::NONE)
+        let kinds =
+            Self::NAMES.into_iter().map(|(_, kind)| kind).filter(|kind| *kind != Self::INTEGER);
+        kinds.map(move |kind| self.and(kind)).filter(|common| *common != Self::NONE)
     }
 }
 
@@ -234,8 +235,12 @@ impl Default for Types {
 
 impl Display for Types {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name =
-            |member| Self::NAMES.iter().find(|it| it.1 == member).map_or("number", |it| it.0);
+        let name = |member| {
+            Self::NAMES
+                .iter()
+                .find(|(_, known)| *known == member)
+                .map_or("number", |(name, _)| *name)
+        };
         match *self {
             Self::NONE => formatter.write_str("no value"),
             Self::ALL => formatter.write_str("any type"),

@@ -228,8 +228,9 @@ impl<'a> Source<'a> {
             node.types = node.types.and(values.iter().map(Types::of).fold(Types::NONE, Types::or));
         }
         node.pattern = self.get("pattern", "a string", Value::as_str)?.map(str::to_owned);
-        node.multiple_of =
-            self.get("multipleOf", "a positive number", |it| it.as_f64().filter(|it| *it > 0.0))?;
+        node.multiple_of = self.get("multipleOf", "a positive number", |value| {
+            value.as_f64().filter(|it| *it > 0.0)
+        })?;
         for keyword in &BOUND_KEYWORDS {
             // In draft 4, the exclusive keywords are flags that modify `minimum` and `maximum`.
             let exclusive =

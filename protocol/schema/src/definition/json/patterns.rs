@@ -31,7 +31,7 @@ impl<'a> Patterns<'a> {
             report.spend(steps_for(states * STATE_BYTES).saturating_mul(groups + 2))?;
         }
         let compile = || RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build().ok();
-        Ok(self.0.entry(pattern).or_insert_with(compile).as_ref().map(|it| it.is_match(text)))
+        Ok(self.0.entry(pattern).or_insert_with(compile).as_ref().map(|regex| regex.is_match(text)))
     }
 }
 

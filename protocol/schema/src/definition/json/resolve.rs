@@ -104,7 +104,9 @@ impl<'a> Resolver<'a> {
     }
 
     fn find_resource(&self, address: &str, from: &Scope<'a>) -> Option<&Scope<'a>> {
-        let named = |name: &str| self.names.iter().find(|it| split(it.0).0 == name).map(|it| &it.1);
+        let named = |name: &str| {
+            self.names.iter().find(|entry| split(entry.0).0 == name).map(|entry| &entry.1)
+        };
         named(address).or_else(|| {
             let url = from.base.join(address).ok()?;
             self.resources.get(&url).or_else(|| named(&from.base.make_relative(&url)?))

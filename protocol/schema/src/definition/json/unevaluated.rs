@@ -38,8 +38,9 @@ impl<'a> Comparison<'a, '_> {
             return Ok(());
         }
         for (id, part) in writer.ids().zip(writer.parts()) {
-            let rest =
-                self.written(members.rest(part).into_iter().find(|it| *it != NodeId::ANYTHING))?;
+            let rest = self.written(
+                members.rest(part).into_iter().find(|schema| *schema != NodeId::ANYTHING),
+            )?;
             if self.accepts(unevaluated, &rest)?
                 && holds(self.check_evaluated(members, reader, id, &[]))?
             {
@@ -117,7 +118,7 @@ impl<'a> Comparison<'a, '_> {
                 names
                     .clone()
                     .chain(patterns.clone())
-                    .try_for_each(|it| self.report.spend_on(it))?;
+                    .try_for_each(|text| self.report.spend_on(text))?;
                 Ok(names.all(|it| reader.properties.contains_key(it))
                     && patterns.all(|it| reader.pattern_properties.contains_key(it)))
             }

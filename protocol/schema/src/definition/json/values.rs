@@ -80,7 +80,9 @@ impl<'a> Comparison<'a, '_> {
             return Ok(());
         }
         let (rule, written) = match bounds.first() {
-            Some(it) => (keyword.tightened, format!("{} {}", it.keyword.name, it.limit)),
+            Some(existing) => {
+                (keyword.tightened, format!("{} {}", existing.keyword.name, existing.limit))
+            }
             None => (keyword.added, "no such limit".to_owned()),
         };
         self.fail(

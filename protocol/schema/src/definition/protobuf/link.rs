@@ -237,7 +237,8 @@ impl Linker<'_> {
             if linked.fields.insert(number, field.clone()).is_some() {
                 return Err(defined_twice(&format!("{name}'s field number {number}")));
             }
-            if let Some(oneof) = oneof_index(field).and_then(|it| message.oneof_decl.get(it)) {
+            if let Some(oneof) = oneof_index(field).and_then(|index| message.oneof_decl.get(index))
+            {
                 linked.oneofs.insert(number, oneof.name().to_owned());
             }
         }

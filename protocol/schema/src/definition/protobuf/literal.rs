@@ -208,7 +208,7 @@ impl<'a> Parser<'a> {
 
     fn word(&mut self) -> Result<&'a str, Error> {
         self.0 = self.0.trim_start();
-        let end = self.0.find(|it: char| !it.is_ascii_alphanumeric() && !"_.-/".contains(it));
+        let end = self.0.find(|char: char| !char.is_ascii_alphanumeric() && !"_.-/".contains(char));
         end.filter(|end| *end > 0).and_then(|end| self.take(end)).ok_or_else(|| self.unexpected())
     }
 

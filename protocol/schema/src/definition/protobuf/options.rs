@@ -186,7 +186,7 @@ impl<'a> Converter<'a> {
                         let word = item.as_word()?;
                         match self
                             .enumeration(field.type_name())
-                            .and_then(|it| it.numbers.get(word))
+                            .and_then(|enumeration| enumeration.numbers.get(word))
                         {
                             Some(number) => WireValue::Varint(i64::from(*number).cast_unsigned()),
                             None => WireValue::from_word(kind, word)?,
@@ -277,8 +277,9 @@ impl<'a> Converter<'a> {
         let value = values.last().expect("a field is decoded only if it occurs");
         if let WireValue::Varint(number) = value
             && let Ok(number) = i32::try_from(number.cast_signed())
-            && let Some(name) =
-                self.enumeration(field.type_name()).and_then(|it| it.names.get(&number))
+            && let Some(name) = self
+                .enumeration(field.type_name())
+                .and_then(|enumeration| enumeration.names.get(&number))
         {
             self.count(name)?;
             return Ok(Literal::word(name));

@@ -103,7 +103,9 @@ impl Printer {
     }
 
     fn message(&mut self, message: &DescriptorProto, scope: &str) -> Result<(), Error> {
-        self.block(format_args!("message {}", message.name()), |it| it.message_body(message, scope))
+        self.block(format_args!("message {}", message.name()), |printer| {
+            printer.message_body(message, scope)
+        })
     }
 
     fn message_body(&mut self, message: &DescriptorProto, scope: &str) -> Result<(), Error> {
@@ -187,7 +189,7 @@ impl Printer {
             };
             let group = inlined.ok_or_else(misplaced)?;
             let head = format_args!("{label}group {} = {number}{options}", group.name());
-            return self.block(head, |it| it.message_body(group, scope));
+            return self.block(head, |printer| printer.message_body(group, scope));
         }
         if let Some([key, value]) = inlined.map(|entry| entry.field.as_slice()) {
             let (key, value) = (type_name(key), type_name(value));
@@ -256,7 +258,8 @@ fn split_nested<'a>(
 ) -> (Vec<&'a DescriptorProto>, Inlined<'a>) {
     let mut owners = HashMap::new();
     for field in message.field.iter().filter(|field| field.type_name.is_some()) {
-        let relative = field.type_name().strip_prefix(scope).and_then(|it| it.strip_prefix('.'));
+        let relative =
+            field.type_name().strip_prefix(scope).and_then(|rest| rest.strip_prefix('.'));
         let name = relative.unwrap_or(field.type_name());
         let may_be_map =
             field.label() == Label::Repeated && name == camel_case(field.name(), true) + "Entry";

@@ -6,7 +6,7 @@ use schema::{Definition, Format, Schema, inline_avro_references};
 /// Checks that the stored text converts a record in both directions.
 fn assert_converts(format: Format, text: &str, json: &str) {
     let definition =
-        Definition::parse(format, text, &[]).unwrap_or_else(|it| panic!("{it}: {text}"));
+        Definition::parse(format, text, &[]).unwrap_or_else(|error| panic!("{error}: {text}"));
     let schema = Schema::compile(format, definition.text(), &[]).unwrap();
     let record = schema.encode(1, None, json).unwrap();
     assert_eq!(decode(&schema, &record[5..]), json);

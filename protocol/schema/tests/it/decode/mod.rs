@@ -47,7 +47,8 @@ fn assert_contains(text: &str, expected: &str) {
 
 #[test]
 fn a_schema_id_is_read_from_the_header_or_else_the_prefix() {
-    let id = |bytes: &[u8], header: Option<&[u8]>| Frame::parse(bytes, header).map(|it| it.id);
+    let id =
+        |bytes: &[u8], header: Option<&[u8]>| Frame::parse(bytes, header).map(|frame| frame.id);
     assert_eq!(id(&[0, 0, 0, 1, 2], None), Some(SchemaId::Number(258)));
     assert_eq!(id(&[0, 0, 0, 1, 2], Some(&[0, 0, 0, 0, 7])), Some(SchemaId::Number(7)));
     assert_eq!(id(&[0, 0, 0, 1, 2], Some(b"other")), Some(SchemaId::Number(258)));

@@ -237,8 +237,9 @@ fn hostile_records_fail_with_a_reason() {
          message M { M next = 1; google.protobuf.Any any = 2; repeated M many = 3; repeated int32 packed = 4;
            google.protobuf.Value value = 5; }",
     );
-    let nested =
-        |levels, wrap: &dyn Fn(&[u8]) -> Vec<u8>| (0..levels).fold(Vec::new(), |it, _| wrap(&it));
+    let nested = |levels, wrap: &dyn Fn(&[u8]) -> Vec<u8>| {
+        (0..levels).fold(Vec::new(), |inner, _| wrap(&inner))
+    };
     let messages = |levels| nested(levels, &|inner| delimited(1, inner));
     let lists = |levels| delimited(5, &nested(levels, &|inner| delimited(6, &delimited(1, inner))));
     assert_contains(&decode_first(&schema, &messages(DEPTH_MAX - 2)), r#"{"next":{"next":"#);

@@ -35,8 +35,8 @@ fn verdicts_agree_with_apache_avro() {
         { "type": "enum", "name": "E", "symbols": ["A", "B"] },
         { "type": "enum", "name": "E", "symbols": ["B"], "default": "B" },
     ]);
-    let inner = leaves.as_array().unwrap().iter().flat_map(|it| nestings(it, "Inner"));
-    let texts = inner.flat_map(|it| nestings(&it, "Outer")).map(|it| it.to_string());
+    let inner = leaves.as_array().unwrap().iter().flat_map(|leaf| nestings(leaf, "Inner"));
+    let texts = inner.flat_map(|it| nestings(&it, "Outer")).map(|schema| schema.to_string());
     let schemas: Vec<_> = texts
         .map(|text| (parse(Format::Avro, &text, &[]), Schema::parse_str(&text).unwrap()))
         .collect();

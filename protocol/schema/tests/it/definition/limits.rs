@@ -39,7 +39,10 @@ fn no_depth_overflows_the_stack() {
         ] {
             fingerprint(format, &text);
             match Definition::parse(format, &text, &[]) {
-                Ok(it) => assert_eq!(it.can_read(&it, &mut Budget::default()), Ok(Vec::new())),
+                Ok(definition) => assert_eq!(
+                    definition.can_read(&definition, &mut Budget::default()),
+                    Ok(Vec::new())
+                ),
                 Err(error) => assert!(depth > 10 && error.to_string().contains("limit"), "{error}"),
             }
         }
@@ -68,15 +71,15 @@ fn shared_definitions_are_compared_once() {
 #[test]
 fn a_union_of_many_events_fits_the_budget() {
     let event = |kind: usize| {
-        let fields = (0..20).map(|it| (format!("field{it}"), json!({ "type": "string" })));
+        let fields = (0..20).map(|number| (format!("field{number}"), json!({ "type": "string" })));
         let properties: Value =
             fields.chain([("kind".to_owned(), json!({ "const": kind }))]).collect();
         json!({ "type": "object", "properties": properties })
     };
     let events: Vec<Value> = (0..200).map(event).collect();
     let reversed = events.iter().rev().cloned().collect();
-    let [reader, writer] =
-        [events, reversed].map(|it| parse(Json, &json!({ "oneOf": it }).to_string(), &[]));
+    let [reader, writer] = [events, reversed]
+        .map(|branches| parse(Json, &json!({ "oneOf": branches }).to_string(), &[]));
     assert_eq!(reader.can_read(&writer, &mut Budget::default()), Ok(Vec::new()));
 }
 
@@ -110,7 +113,7 @@ fn comparisons_share_one_budget() {
 
 #[test]
 fn the_number_of_incompatibilities_is_limited() {
-    let names: Value = (0..2 * INCOMPATIBILITIES_MAX).map(|it| it.to_string()).collect();
+    let names: Value = (0..2 * INCOMPATIBILITIES_MAX).map(|number| number.to_string()).collect();
     let reader = parse(Json, &json!({ "required": names }).to_string(), &[]);
     let found = reader.can_read(&parse(Json, "true", &[]), &mut Budget::default()).unwrap();
     assert_eq!(found.len(), INCOMPATIBILITIES_MAX);

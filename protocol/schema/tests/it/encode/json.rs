@@ -92,7 +92,8 @@ fn patterns_take_bounded_work() {
     assert_rejected(&pattern("^(a+)+$"), &text, "does not match");
     assert_rejected(&pattern("(a[ab]{100}){100}c"), &text, "steps");
     assert_rejected(&pattern(r"(a+)(?=b)\1"), &text, "lookaround");
-    let many: Vec<_> = (0..=PATTERNS_MAX).map(|it| json!({"pattern": it.to_string()})).collect();
+    let many: Vec<_> =
+        (0..=PATTERNS_MAX).map(|number| json!({"pattern": number.to_string()})).collect();
     assert_rejected(&compile(&json!({"anyOf": many})), "1", "patterns");
 }
 

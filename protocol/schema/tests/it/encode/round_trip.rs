@@ -105,7 +105,7 @@ fn protobuf_field() -> impl Strategy<Value = Vec<u8>> {
         }),
         "[abA1_.,é]{0,4}".prop_map(|path| submessage(15, &[field(string::encode, 1, &path)])),
     ]
-    .prop_recursive(3, 20, 5, |inner| vec(inner, 0..5).prop_map(|it| submessage(14, &it)))
+    .prop_recursive(3, 20, 5, |inner| vec(inner, 0..5).prop_map(|fields| submessage(14, &fields)))
 }
 
 proptest! {

@@ -39,7 +39,8 @@ impl DiskProbe {
             }
             self.probes.send_modify(|probes| probes.started += 1);
             let store = store.clone();
-            let result = unqueued(move || store.probe_disk().map_err(|it| Fault::of(&it))).await;
+            let result =
+                unqueued(move || store.probe_disk().map_err(|error| Fault::of(&error))).await;
             self.probes.send_modify(|probes| {
                 probes.finished += 1;
                 // Ignore a lack of space or descriptors, because other checks report those.

@@ -59,7 +59,7 @@ impl HistoryFile {
     pub(crate) fn read(&self, has_run_before: bool) -> Stored {
         let mut bytes = Vec::new();
         let read =
-            File::open(&self.0).and_then(|it| it.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
+            File::open(&self.0).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
         let is_complete = match read {
             Ok(len) => len > 0,
             Err(error) => error.kind() == io::ErrorKind::NotFound && !has_run_before,
@@ -88,7 +88,7 @@ impl HistoryFile {
             File::options()
                 .append(true)
                 .open(&self.0)
-                .and_then(|mut it| it.write_all(text.as_bytes()))
+                .and_then(|mut file| file.write_all(text.as_bytes()))
         };
         written.inspect_err(|_| {
             drop(File::options().append(true).create(true).mode(0o600).open(self.marker()));

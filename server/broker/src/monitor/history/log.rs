@@ -244,12 +244,14 @@ impl EventLog {
         // Ignore a position beyond the head, because it belongs to a history that this node has
         // lost.
         let after = after.filter(|after| Some(*after) <= self.head);
-        let mut selected = self.records(|it| {
-            it.fact == Fact::Plain && it.event.at_ms >= since_ms && Some(it.key()) > after
+        let mut selected = self.records(|record| {
+            record.fact == Fact::Plain
+                && record.event.at_ms >= since_ms
+                && Some(record.key()) > after
         });
         // Keep one record more than the limit, so that the merge can detect the truncation.
         selected.drain(..selected.len().saturating_sub(limit.saturating_add(1)));
-        selected.extend(self.records(|it| it.fact != Fact::Plain));
+        selected.extend(self.records(|record| record.fact != Fact::Plain));
         selected.sort_by_key(|record| record.key());
         Report {
             records: selected.into_iter().cloned().collect(),

@@ -75,8 +75,9 @@ pub(super) fn find<'a>(records: &[&'a Record]) -> Vec<Outage<'a>> {
                 let outages = by_node.entry(node).or_default();
                 let outage = match awaited.remove(&(observer, node)) {
                     Some(index) => outages.get_mut(index),
-                    None => outages.last_mut().filter(|it| {
-                        it.to_ms.is_none() && at_ms.saturating_sub(it.from_ms) > DETECTION_MS
+                    None => outages.last_mut().filter(|outage| {
+                        outage.to_ms.is_none()
+                            && at_ms.saturating_sub(outage.from_ms) > DETECTION_MS
                     }),
                 };
                 if let Some(outage) = outage {
@@ -87,8 +88,9 @@ pub(super) fn find<'a>(records: &[&'a Record]) -> Vec<Outage<'a>> {
             Fact::Crashed | Fact::Started => {
                 awaited.retain(|(waiting, _), _| *waiting != observer);
                 let outages = by_node.entry(observer).or_default();
-                let current = outages.pop_if(|it| {
-                    !it.is_explained && it.lasts_beyond(at_ms.saturating_sub(START_TOLERANCE_MS))
+                let current = outages.pop_if(|outage| {
+                    !outage.is_explained
+                        && outage.lasts_beyond(at_ms.saturating_sub(START_TOLERANCE_MS))
                 });
                 let unobserved = (record.fact == Fact::Crashed).then(|| begin(observer));
                 if let Some(mut outage) = current.or(unobserved) {

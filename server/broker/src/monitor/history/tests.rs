@@ -58,9 +58,9 @@ impl Nodes {
 /// Omits the gap that precedes every crash, which has its own test.
 fn summarize(timeline: &Timeline) -> String {
     let events = timeline.events.iter().map(|it| format!("{} {}", it.at_ms, it.kind));
-    let gap = |it: &EventGap| {
-        let reason = serde_json::to_value(it.reason).unwrap();
-        format!("{}..{} {}", it.from_ms.unwrap_or(0), it.at_ms, reason.as_str().unwrap())
+    let gap = |gap: &EventGap| {
+        let reason = serde_json::to_value(gap.reason).unwrap();
+        format!("{}..{} {}", gap.from_ms.unwrap_or(0), gap.at_ms, reason.as_str().unwrap())
     };
     let gaps = timeline.gaps.iter().filter(|it| it.reason != GapReason::Unsaved);
     let all: Vec<String> = events.chain(gaps.map(gap)).collect();
@@ -113,7 +113,8 @@ fn the_time_from_the_last_saved_event_to_a_crash_is_a_gap() {
     nodes.run("5 3 leader, 10 1 down 3, 20 3 restarts, 30 3 stops, 31 1 down 3, 40 3 restarts");
     let position = EventPosition::since(1);
     let gaps = merge(&nodes.reports(&position), position, 99, 0).gaps;
-    let gaps: Vec<_> = gaps.iter().map(|it| (it.reason, it.node, it.from_ms, it.at_ms)).collect();
+    let gaps: Vec<_> =
+        gaps.iter().map(|gap| (gap.reason, gap.node, gap.from_ms, gap.at_ms)).collect();
     assert_eq!(gaps, [(GapReason::Unsaved, 3, Some(5), 10)]);
 }
 

@@ -26,8 +26,11 @@ pub(crate) fn merge(
 ) -> Timeline {
     let report_of = |node: u64| reports.get(&node).and_then(Option::as_ref);
     // Drop a position beyond a node's head, because it belongs to a history that the node has lost.
-    position.last.retain(|node, last| report_of(*node).is_none_or(|it| Some(*last) <= it.head));
-    let mut records: Vec<&Record> = reports.values().flatten().flat_map(|it| &it.records).collect();
+    position
+        .last
+        .retain(|node, last| report_of(*node).is_none_or(|report| Some(*last) <= report.head));
+    let mut records: Vec<&Record> =
+        reports.values().flatten().flat_map(|report| &report.records).collect();
     records.sort_by(|a, b| a.event.cmp(&b.event));
     let outages = outages::find(&records);
     let mut events: Vec<&EventView> = records

@@ -124,9 +124,10 @@ pub(crate) fn needs_sizes(image: &Image, request: &MoveRequest) -> bool {
         current.is_some_and(|current| !target.replicas.iter().all(|node| current.is_on(*node)))
     };
     match request {
-        MoveRequest::Partitions(moves) => {
-            moves.iter().flat_map(|target| resolve(image, target)).any(|it| adds_replica(&it))
-        }
+        MoveRequest::Partitions(moves) => moves
+            .iter()
+            .flat_map(|target| resolve(image, target))
+            .any(|placement| adds_replica(&placement)),
         MoveRequest::Groups { moves, .. } => moves.iter().any(adds_replica),
         MoveRequest::Rebuild(damaged) => !damaged.is_empty(),
         MoveRequest::ReplicationFactor { .. } | MoveRequest::Away { .. } => true,

@@ -41,7 +41,7 @@ fn add_due_segments(
     schedule.trim(group.log().first_offset().get());
     // Start at 0, so that the first range includes offsets that only other replicas may have.
     let mut start = 0;
-    for end in sealed.iter().chain(&active).map(|it| it.marker.next_offset.get()) {
+    for end in sealed.iter().chain(&active).map(|segment| segment.marker.next_offset.get()) {
         if start < end && is_due((group.id(), start), period_ms, window_ms) {
             schedule.add_segment(start..end);
         }
@@ -100,7 +100,8 @@ impl Repairs {
         if !period.is_zero() {
             self.look_for_divergence(&group).await?;
         }
-        let caught_up = group.replicas()?.into_iter().filter(|it| group.is_caught_up(it));
+        let caught_up =
+            group.replicas()?.into_iter().filter(|follower| group.is_caught_up(follower));
         let state = self.replicas.replicated(id);
         let followers = caught_up.filter(|it| it.voter || state.is_none()).map(|it| it.member);
         let present = followers.chain([group.member()]);
@@ -135,8 +136,9 @@ impl Repairs {
     /// have committed entries that the leader lacks, and a known difference protects it from moves.
     async fn look_for_divergence(&self, group: &Group) -> Option<()> {
         let mut followers = group.replicas()?.into_iter();
-        let is_refused =
-            followers.any(|it| it.voter && !it.alive && self.cluster.is_alive(it.member.node));
+        let is_refused = followers.any(|follower| {
+            follower.voter && !follower.alive && self.cluster.is_alive(follower.member.node)
+        });
         if is_refused && group.differences().is_empty() {
             let effort = Effort { patience: Duration::ZERO, ..Effort::BACKGROUND };
             Session::begin(self, group, effort).await?.compare_state().await;

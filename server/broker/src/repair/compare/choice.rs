@@ -126,7 +126,7 @@ impl Repairs {
             |node: &NodeId| responds(node) || voters.iter().any(|it| it.node == *node);
         for &member @ Member { node, .. } in condemned.intersection(&voters) {
             let has_spare = plan_rebuild(&image, &snapshot, (group, member))
-                .is_some_and(|it| it.len() >= voters.len() && it.iter().all(is_available));
+                .is_some_and(|nodes| nodes.len() >= voters.len() && nodes.iter().all(is_available));
             let is_ample = self.replicas.low_disk_usage(node).is_none();
             if !(has_spare || (is_ample && responds(&node) && snapshot.is_live(&image, node))) {
                 return Err(RepairObstacle::NoSpare(node));

@@ -147,7 +147,7 @@ impl Session<'_> {
     async fn step(&mut self, mut offsets: Range<u64>) -> Step {
         let Some(state) = self.repairs.replicas.replicated(self.group.id()) else {
             let reason = || "the leader has closed its replica".to_owned();
-            self.unchecked.extend(self.members.drain(..).map(|it| (it.node, reason())));
+            self.unchecked.extend(self.members.drain(..).map(|member| (member.node, reason())));
             return Step { offsets, replies: Vec::new() };
         };
         let _same_goal = state.goal_lock.read().await;

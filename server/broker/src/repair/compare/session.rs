@@ -102,10 +102,10 @@ impl<'a> Session<'a> {
         let wait_until = Instant::now() + LAG_WAIT;
         let lagging = loop {
             let mut followers = self.group.replicas().unwrap_or_default();
-            followers.retain(|it| {
-                self.members.contains(&it.member)
-                    && self.repairs.cluster.is_alive(it.member.node)
-                    && !self.group.is_caught_up(it)
+            followers.retain(|follower| {
+                self.members.contains(&follower.member)
+                    && self.repairs.cluster.is_alive(follower.member.node)
+                    && !self.group.is_caught_up(follower)
             });
             if followers.is_empty() || Instant::now() >= wait_until {
                 break followers;
@@ -148,7 +148,7 @@ impl<'a> Session<'a> {
 
 /// Returns the voters and learners of a group that this replica leads.
 pub(super) fn all_members(group: &Group) -> Option<Vec<Member>> {
-    Some(group.replicas()?.iter().map(|it| it.member).chain([group.member()]).collect())
+    Some(group.replicas()?.iter().map(|follower| follower.member).chain([group.member()]).collect())
 }
 
 impl Repairs {

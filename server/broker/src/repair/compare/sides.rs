@@ -70,10 +70,10 @@ mod tests {
             ("abaca", 5, 3, &[2, 4]),
             ("aabbb", 3, 2, &[3, 4, 5]),
         ] {
-            let digest = |it: u8| {
-                (it != b'-').then(|| Digest {
-                    hash: it.into(),
-                    records: it.is_ascii_uppercase().into(),
+            let digest = |letter: u8| {
+                (letter != b'-').then(|| Digest {
+                    hash: letter.into(),
+                    records: letter.is_ascii_uppercase().into(),
                     bytes: 0,
                 })
             };

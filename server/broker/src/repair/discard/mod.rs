@@ -78,7 +78,7 @@ impl Repairs {
 
     async fn damaged_replica(&self, group: GroupId, damage: Damage) -> DamagedReplica {
         let image = self.router.image();
-        let nodes = image.placement(group).map_or_default(|it| it.replicas.clone());
+        let nodes = image.placement(group).map_or_default(|placement| placement.replicas.clone());
         let voters = Membership::of_voters(nodes.into_iter().map(|node| image.member(group, node)));
         let (running, packs) = match self.router.node().group(group) {
             Some(open) => (open.capture().await, open.log().packs()),

@@ -34,9 +34,9 @@ impl Receipt {
     }
 
     pub(super) fn find(state: &State, group: GroupId, offset: u64) -> io::Result<Option<Self>> {
-        Ok(Self::all(state)?.into_iter().rfind(|it| {
-            let has_offset = it.loss.offsets.iter().any(|offsets| offsets.contains(&offset));
-            it.group == group && (it.offset == offset || has_offset)
+        Ok(Self::all(state)?.into_iter().rfind(|receipt| {
+            let has_offset = receipt.loss.offsets.iter().any(|offsets| offsets.contains(&offset));
+            receipt.group == group && (receipt.offset == offset || has_offset)
         }))
     }
 

@@ -166,10 +166,10 @@ impl Repairs {
         // Trust the replica's own list of uploads only once it has applied an entry of the current
         // leader. Until then, it may not know of every upload.
         let current = self.replicas.local_replica(group).filter(|partition| {
-            let it = partition.raft_group();
+            let replica = partition.raft_group();
             self.is_running(group)
-                && it.leader().is_some()
-                && it.watermark().term == it.role().term()
+                && replica.leader().is_some()
+                && replica.watermark().term == replica.role().term()
         });
         let tier = match &current {
             Some(partition) => Some(partition.tier().snapshot()),

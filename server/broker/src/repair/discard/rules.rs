@@ -59,12 +59,12 @@ pub(super) fn spare_uploaded(
     tier: Option<Arc<Tier>>,
     call: DiscardEntries,
 ) -> Result<Option<Arc<Tier>>, Refusal> {
-    let stays = |it: &Planned| {
-        let (offsets, end) = (&it.filling.offsets, tier.as_ref().map_or(0, |tier| tier.end));
+    let stays = |hole: &Planned| {
+        let (offsets, end) = (&hole.filling.offsets, tier.as_ref().map_or(0, |tier| tier.end));
         !offsets.is_empty()
             && offsets.end <= end
-            && it.filling.markers.is_empty()
-            && !loses_commands(it)
+            && hole.filling.markers.is_empty()
+            && !loses_commands(hole)
     };
     if !planned.iter().all(stays) {
         planned.retain(|it| !stays(it));
@@ -111,7 +111,10 @@ pub(super) fn consequences(
     let holes = || planned.iter().map(|it| &it.filling);
     let own = holes().filter(|it| !it.is_tail()).map(|it| it.offsets.clone());
     let used = merged(
-        holes().flat_map(|it| it.packed.clone()).chain(own).map(|it| it.start.max(evicted)..it.end),
+        holes()
+            .flat_map(|it| it.packed.clone())
+            .chain(own)
+            .map(|range| range.start.max(evicted)..range.end),
     );
     let tail = holes().find(|it| it.is_tail()).map(|it| it.offsets.clone());
     let mut notes = Vec::from_iter(tail.as_ref().map(|Range { start, end }| {

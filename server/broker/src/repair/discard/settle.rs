@@ -32,7 +32,7 @@ impl Repairs {
         // be gone, and the queues are waiting for the adoption.
         for group in self.router.node().groups() {
             if matches!(group.role(), Role::Leading { .. })
-                && self.replicas.replicated(group.id()).is_some_and(|it| it.awaits_adoption())
+                && self.replicas.replicated(group.id()).is_some_and(|state| state.awaits_adoption())
                 && let Some(leader) = self.replicas.local_replica(group.id())
             {
                 leader.settle_loss(&[], deadline()).await;

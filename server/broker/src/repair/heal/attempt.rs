@@ -81,7 +81,8 @@ impl Attempt<'_> {
 
     async fn copy(&mut self) -> io::Result<()> {
         let group = self.group;
-        let mut differences = on_disk(self.store, move |it| Differences::load(it, group)).await?;
+        let mut differences =
+            on_disk(self.store, move |store| Differences::load(store, group)).await?;
         let logs: Vec<_> = self.peers.iter().map(|it| self.node.peer_log(group, it.node)).collect();
         self.facts.reports.clear();
         for (peer, reply) in
@@ -125,8 +126,9 @@ impl Attempt<'_> {
         differences: &Differences,
     ) -> io::Result<Vec<StoredEntry>> {
         let Facts { damage, own, reports, holders, is_end_replaced, .. } = &mut self.facts;
-        let start_of =
-            |it: &[StoredEntry]| it.first().map_or(range.end, |it| it.header.position.index);
+        let start_of = |entries: &[StoredEntry]| {
+            entries.first().map_or(range.end, |entry| entry.header.position.index)
+        };
         let end = damage.at_end(own);
         // Try the local log first, because its cache may still have the entries.
         let mut best = read_local(self.store, self.group, range.clone()).await?;
@@ -181,7 +183,7 @@ impl Attempt<'_> {
             self.facts.cut = Cut::Never;
             while !entries.is_empty() {
                 let read = self.node.peer_log(group, leader).read(entries.clone()).await;
-                let indexes = read.iter().flatten().map(|it| it.header.position.index);
+                let indexes = read.iter().flatten().map(|entry| entry.header.position.index);
                 let intact = indexes.zip(entries.start.get()..).take_while(|(a, b)| a.get() == *b);
                 let Some((last, _)) = intact.last() else { return Ok(()) };
                 entries.start = last.next();

@@ -95,7 +95,7 @@ impl Repairs {
             if earlier == wait {
                 return Ok(wait);
             }
-            let advice = self.advise(group, |it| it.on_damage(damage, awaited));
+            let advice = self.advise(group, |context| context.on_damage(damage, awaited));
             tracing::error!("{}: {}", self.router.name_of(group), advice.reason);
         }
         // Reopen even if holes remain, because they may precede the entries that the replica must
@@ -181,7 +181,8 @@ impl Repairs {
         let (name, id) = (image.name_of(group), node.id());
         // Stand-ins prove a discard only after a known loss, because compaction also leaves empty
         // batches.
-        let was_lost = self.healing.wait_of(group).is_some_and(|(_, it)| it == Awaited::Consent);
+        let was_lost =
+            self.healing.wait_of(group).is_some_and(|(_, awaited)| awaited == Awaited::Consent);
         if was_lost && attempt.has_stand_ins {
             tracing::warn!(
                 "{name} has taken over a discard on node {id}; the finding was: {found}"

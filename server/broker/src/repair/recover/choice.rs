@@ -165,7 +165,9 @@ impl Case {
 
     /// Returns whether a majority of the replicas runs and votes without a known fault.
     pub(super) fn has_intact_quorum(&self) -> bool {
-        self.is_majority(|it| it.found.is_running && it.found.fault.is_none() && !it.abstains)
+        self.is_majority(|replica| {
+            replica.found.is_running && replica.found.fault.is_none() && !replica.abstains
+        })
     }
 
     /// Returns whether the choice depends on damage that only reading the logs would show.

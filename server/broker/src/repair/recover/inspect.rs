@@ -88,7 +88,7 @@ impl Serve<InspectReplicas> for Repairs {
         let node = self.router.node();
         let faults: BTreeMap<_, _> = node.damaged().into_iter().chain(node.broken()).collect();
         let transient =
-            [Fault::NoSpace, Fault::NoDescriptors].map(|it| node.stopped_by(it)).concat();
+            [Fault::NoSpace, Fault::NoDescriptors].map(|fault| node.stopped_by(fault)).concat();
         let mut all = Vec::new();
         for id in call.groups.into_iter().take(INSPECTED_MAX) {
             let group = node.group(id);
@@ -146,8 +146,9 @@ fn verify(store: &Store, mut found: Inspection, deadline: Instant) -> io::Result
     found.first_index = first.get();
     if !found.has_known_end {
         let last = end.previous().unwrap_or_default();
-        let start =
-            Remains::of(store.state(), group).purged()?.map_or(Offset::ZERO, |it| it.next_offset);
+        let start = Remains::of(store.state(), group)
+            .purged()?
+            .map_or(Offset::ZERO, |purged| purged.next_offset);
         let intact =
             store.read_intact(group, last..end, 1)?.pop().map(|it| it.header.next_offset());
         let ends = damage.holes.iter().map(|hole| hole.offsets.end).chain(intact);
@@ -161,7 +162,7 @@ fn verify(store: &Store, mut found: Inspection, deadline: Instant) -> io::Result
     let mut next = first;
     let mut entries = store.intact_entries(group, first..end);
     while next < end && found.holes.len() <= HOLES_MAX && Instant::now() < deadline {
-        let index = entries.next().transpose()?.map_or(end, |it| it.header.position.index);
+        let index = entries.next().transpose()?.map_or(end, |entry| entry.header.position.index);
         found.holes.extend((next < index).then(|| next.get()..index.get()));
         next = index.next();
     }

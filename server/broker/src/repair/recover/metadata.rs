@@ -101,7 +101,7 @@ impl MetadataRecovery {
         let remains = |broker: &NodeId| !lost.contains(broker) && !damaged.contains(broker);
         if damage.is_some() {
             check_no_other_copy(
-                image.brokers().map(|it| it.id).filter(|it| *it != node && remains(it)),
+                image.brokers().map(|it| it.id).filter(|id| *id != node && remains(id)),
             )?;
         } else if rival.is_none() {
             check_no_quorum(&voters, remains)?;
@@ -117,10 +117,11 @@ impl MetadataRecovery {
             image.apply(command).map_err(|refusal| io::Error::other(format!("{refusal:?}")))?;
         }
         let on_disk: BTreeSet<GroupId> = store.groups()?.into_iter().collect();
-        let only_on_lost =
-            placements(&image).filter(|it| it.replicas.iter().all(|it| lost.contains(it)));
-        let missing = placements(&image)
-            .filter(|it| after_loss.is_some() && it.is_on(node) && !on_disk.contains(&it.group));
+        let only_on_lost = placements(&image)
+            .filter(|placement| placement.replicas.iter().all(|it| lost.contains(it)));
+        let missing = placements(&image).filter(|placement| {
+            after_loss.is_some() && placement.is_on(node) && !on_disk.contains(&placement.group)
+        });
         let report = MetadataReport {
             node: node.0,
             cluster,
@@ -131,7 +132,10 @@ impl MetadataRecovery {
             nothing_left: only_on_lost.map(|it| image.name_of(it.group)).collect(),
             damage,
             lost_changes,
-            unknown_logs: abandoned_logs(store, &image, node)?.iter().map(|it| it.get()).collect(),
+            unknown_logs: abandoned_logs(store, &image, node)?
+                .iter()
+                .map(|group| group.get())
+                .collect(),
             missing_logs: missing.map(|it| image.name_of(it.group)).collect(),
             supersedes: rival.map(|it| it.survivor.0),
             raises_level_to,
@@ -194,8 +198,10 @@ pub fn rejoin_metadata(store: &Store, number: u64) -> io::Result<()> {
     check_rejoin(store, number)?;
     // Record the names of the logs, because the recovered metadata may not have them.
     let image = Contents::read(store)?.image;
-    let logs =
-        store.groups()?.into_iter().map(|it| json!({ "group": it, "log": image.name_of(it) }));
+    let logs = store
+        .groups()?
+        .into_iter()
+        .map(|group| json!({ "group": group, "log": image.name_of(group) }));
     record_recovery(
         store.dir(),
         &[],
@@ -222,7 +228,7 @@ fn abandoned_logs(store: &Store, image: &Image, node: NodeId) -> io::Result<Vec<
     let mut groups = store.groups()?;
     groups.retain(|group| {
         image.is_abandoned(*group, arrivals.get(group).map_or(0, |it| it.revision))
-            && image.placement(*group).is_none_or(|it| !it.is_on(node))
+            && image.placement(*group).is_none_or(|placement| !placement.is_on(node))
     });
     Ok(groups)
 }

@@ -69,7 +69,8 @@ impl Contents {
             contents.add(entry.header.position, command)?;
         }
         // The loop has not accounted for the lost entries after the last intact one.
-        let last = store.outline(METADATA_GROUP)?.last().filter(|it| it.term >= contents.term);
+        let last =
+            store.outline(METADATA_GROUP)?.last().filter(|position| position.term >= contents.term);
         let ends = damage.holes.iter().map(|hole| hole.entries.end);
         let ends = ends.chain(damage.tail.iter().map(|tail| tail.from.next()));
         let ends = ends.chain(last.map(|last| last.index.next()));
@@ -84,8 +85,11 @@ impl Contents {
 
     fn restore_checkpoint(&mut self, store: &Store) -> io::Result<()> {
         let rows = Remains::of(store.state(), METADATA_GROUP);
-        let newest =
-            rows.checkpoints()?.into_iter().rev().find_map(|it| rows.checkpoint(it).transpose());
+        let newest = rows
+            .checkpoints()?
+            .into_iter()
+            .rev()
+            .find_map(|position| rows.checkpoint(position).transpose());
         if let Some(checkpoint) = newest.transpose()? {
             self.image = Image::decode(&raft::machine_state(&checkpoint)?)?;
             self.last = raft::checkpoint_position(&checkpoint)?;

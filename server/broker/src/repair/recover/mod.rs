@@ -113,7 +113,9 @@ fn named_source(
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
     };
-    let Some(placement) = placements(image).find(|it| image.name_of(it.group) == *name) else {
+    let Some(placement) =
+        placements(image).find(|placement| image.name_of(placement.group) == *name)
+    else {
         return Err(refusal(format!("there is no partition or coordinator {name:?}")));
     };
     if !placement.replicas.contains(&source) {

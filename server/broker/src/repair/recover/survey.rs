@@ -47,8 +47,11 @@ impl Scope<'_> {
     /// Returns the groups that lack a leader or a healthy majority.
     fn troubled(&self, status: &ClusterStatusReports) -> Vec<&Placement> {
         placements(self.image)
-            .filter(|it| self.named.is_none_or(|(group, _)| group == it.group))
-            .filter(|it| !has_leader(status, it.group) || !self.has_healthy_majority(it, status))
+            .filter(|placement| self.named.is_none_or(|(group, _)| group == placement.group))
+            .filter(|placement| {
+                !has_leader(status, placement.group)
+                    || !self.has_healthy_majority(placement, status)
+            })
             .collect()
     }
 }
@@ -161,8 +164,10 @@ impl Repairs {
             for found in reply.into_iter().flatten() {
                 let group = found.end.group;
                 let Some(case) = findings.cases.get_mut(&group) else { continue };
-                let is_joining =
-                    scope.image.placement(group).is_some_and(|it| it.joining.contains(&node));
+                let is_joining = scope
+                    .image
+                    .placement(group)
+                    .is_some_and(|placement| placement.joining.contains(&node));
                 let abstains = !case.has_leader
                     && status.loss(node, group).is_some()
                     && matches!(self.diagnose_on(node, group).await, Ok(Ok(it)) if it.0.standing.is_some_and(|it| !it.votes));

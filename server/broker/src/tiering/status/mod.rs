@@ -155,7 +155,9 @@ impl Tiering {
         let is_used = has_tiered_topic(&image) || !self.deletions.lock().stored_topics.is_empty();
         let led = if is_used { self.led_partitions() } else { Vec::new() };
         let untiered = led.iter().filter(|it| self.policy_of(it).is_none());
-        let stranded = untiered.filter_map(|it| self.described(it)).filter(|it| it.abandoned > 0);
+        let stranded = untiered
+            .filter_map(|it| self.described(it))
+            .filter(|described| described.abandoned > 0);
         let mut unknown_topics: Vec<String> = stranded.map(|it| it.directory).collect();
         let partitions = led.iter().filter_map(|it| self.partition_status(&image, it)).collect();
         let error = {
@@ -185,8 +187,11 @@ impl Tiering {
     pub(crate) fn list_lengths(&self) -> Vec<(String, usize)> {
         let is_needed = has_tiered_topic(&self.router.image());
         let led = if is_needed { self.led_partitions() } else { Vec::new() };
-        let length = |it: Partition| {
-            (self.router.name_of(it.raft_group().id()), it.tier().snapshot().objects.len())
+        let length = |partition: Partition| {
+            (
+                self.router.name_of(partition.raft_group().id()),
+                partition.tier().snapshot().objects.len(),
+            )
         };
         led.into_iter().map(length).collect()
     }
@@ -238,7 +243,7 @@ impl Tiering {
         let tier = partition.tier().snapshot();
         let TierBounds { local_start, remote_end } = bounds_of(partition);
         let (mut sealed, active) = group.log().segment_ends();
-        let local_bytes = sealed.iter().chain(&active).map(|it| it.bytes).sum();
+        let local_bytes = sealed.iter().chain(&active).map(|segment| segment.bytes).sum();
         // Segments that the policy holds back on purpose do not count as lag, but those behind an
         // open transaction do.
         let is_due = policy.next_object(&tier, &sealed, u64::MAX).is_some();

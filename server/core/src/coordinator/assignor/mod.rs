@@ -49,7 +49,7 @@ pub fn elect_assignor(votes: impl Iterator<Item = Assignor>) -> Assignor {
     }
     // `max_by_key` returns the last maximum, so iterate in reverse to let the first assignor win a
     // tie.
-    counts.iter().rev().max_by_key(|(_, votes)| **votes).map_or_default(|(it, _)| *it)
+    counts.iter().rev().max_by_key(|(_, votes)| **votes).map_or_default(|(assignor, _)| *assignor)
 }
 
 /// Assigns the partitions of all subscribed topics. The result has an entry for every member, which

@@ -114,7 +114,8 @@ fn sticky_moves_only_the_partitions_of_a_leaving_member() {
 #[test]
 fn sticky_assigns_new_partitions_to_the_least_loaded_member() {
     let mut input = OwnedInput::new(&[("a", &["t"]), ("b", &["t"])], &[("t", 4)]);
-    input.prior = partitions("t", 0..2).into_iter().map(|it| (it, member("a"))).collect();
+    input.prior =
+        partitions("t", 0..2).into_iter().map(|partition| (partition, member("a"))).collect();
     assert_eq!(format_assignment(&input.assign(Assignor::Sticky)), "a: t-0 t-1, b: t-2 t-3");
 }
 
@@ -251,7 +252,9 @@ impl OwnedInput {
         }
         let mut assigned =
             assignment.values().flat_map(|set| set.iter().map(move |it| (it, set.len())));
-        assigned.find(|(partition, count)| *count > min_load[&partition.topic] + 1).map(|it| it.0)
+        assigned
+            .find(|(partition, count)| *count > min_load[&partition.topic] + 1)
+            .map(|found| found.0)
     }
 }
 

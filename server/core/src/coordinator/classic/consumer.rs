@@ -48,8 +48,8 @@ impl ClassicGroup {
     /// process would not.
     fn needs_rejoin(&self, member: &ClassicMember) -> bool {
         // An assignment in another format does not tell which partitions have an owner.
-        let is_readable = |it: &ClassicMember| {
-            assigned_partitions(Bytes::copy_from_slice(&it.assignment)).is_ok()
+        let is_readable = |member: &ClassicMember| {
+            assigned_partitions(Bytes::copy_from_slice(&member.assignment)).is_ok()
         };
         if EAGER_ASSIGNORS.contains(&self.protocol.as_str())
             || !self.members.values().all(is_readable)

@@ -106,16 +106,16 @@ mod tests {
             valid,
             Group::check_invariants,
             &[
-                ("future revision", |it| it.revision = 0),
-                ("future generation", |it| it.generation = 0),
-                ("revoked partition", |it| edit(it, "a", |a| a.target.clear())),
-                ("targets of two", |it| edit(it, "b", |b| b.target = partitions("t", 0..1))),
-                ("instance id i", |it| {
-                    edit(it, "b", |b| b.spec.instance = InstanceId::new("i").ok());
+                ("future revision", |group| group.revision = 0),
+                ("future generation", |group| group.generation = 0),
+                ("revoked partition", |group| edit(group, "a", |a| a.target.clear())),
+                ("targets of two", |group| edit(group, "b", |b| b.target = partitions("t", 0..1))),
+                ("instance id i", |group| {
+                    edit(group, "b", |b| b.spec.instance = InstanceId::new("i").ok());
                 }),
-                ("whose owner is", |it| _ = it.owners.insert(tp("t", 0), member("b"))),
-                ("2 have an owner", |it| _ = it.owners.insert(tp("t", 1), member("b"))),
-                ("counts 0 bytes", |it| it.members.get_mut(&member("a")).unwrap().bytes = 0),
+                ("whose owner is", |group| _ = group.owners.insert(tp("t", 0), member("b"))),
+                ("2 have an owner", |group| _ = group.owners.insert(tp("t", 1), member("b"))),
+                ("counts 0 bytes", |group| group.members.get_mut(&member("a")).unwrap().bytes = 0),
             ],
         );
     }

@@ -111,12 +111,14 @@ mod tests {
             valid,
             Groups::check_invariants,
             &[
-                ("the groups count 0 bytes", |it| it.bytes = 0),
-                ("the groups count 0 offsets", |it| it.offsets = 0),
-                ("has 100001 offsets", |it| it.offsets = Capacity::LARGE.offsets),
-                ("group g counts 0 bytes", |it| entry(it, "g").bytes = 0),
-                ("both protocols", |it| entry(it, "c").group = Arc::clone(&entry(it, "g").group)),
-                ("the deleted group g", |it| it.remove(&group("g"))),
+                ("the groups count 0 bytes", |groups| groups.bytes = 0),
+                ("the groups count 0 offsets", |groups| groups.offsets = 0),
+                ("has 100001 offsets", |groups| groups.offsets = Capacity::LARGE.offsets),
+                ("group g counts 0 bytes", |groups| entry(groups, "g").bytes = 0),
+                ("both protocols", |groups| {
+                    entry(groups, "c").group = Arc::clone(&entry(groups, "g").group);
+                }),
+                ("the deleted group g", |groups| groups.remove(&group("g"))),
             ],
         );
     }

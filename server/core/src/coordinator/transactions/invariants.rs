@@ -136,19 +136,19 @@ mod tests {
             valid,
             Transactions::check_invariants,
             &[
-                ("1 entries for 2", |it| it.index.open.clear()),
-                ("the index differs", |it| it.index.ids_bytes += 1),
-                ("active transactions take", |it| it.index.active_bytes += ACTIVE_BYTES_MAX),
-                ("t has epoch 32767", |it| producer(it).current.epoch = i16::MAX),
-                ("fenced epoch", |it| producer(it).current.epoch += 1),
-                ("two outcomes", |it| {
-                    active(it).ending = Some(Ending::Aborted(AbortCause::Timeout));
+                ("1 entries for 2", |state| state.index.open.clear()),
+                ("the index differs", |state| state.index.ids_bytes += 1),
+                ("active transactions take", |state| state.index.active_bytes += ACTIVE_BYTES_MAX),
+                ("t has epoch 32767", |state| producer(state).current.epoch = i16::MAX),
+                ("fenced epoch", |state| producer(state).current.epoch += 1),
+                ("two outcomes", |state| {
+                    active(state).ending = Some(Ending::Aborted(AbortCause::Timeout));
                 }),
-                ("taken for a repetition", |it| active(it).ending = None),
-                ("has committed", |it| it.receipts.insert(KEY, batches())),
-                ("1 receipts", |it| {
-                    it.receipts.insert(KEY, batches());
-                    it.receipts.insert(KEY, batches());
+                ("taken for a repetition", |state| active(state).ending = None),
+                ("has committed", |state| state.receipts.insert(KEY, batches())),
+                ("1 receipts", |state| {
+                    state.receipts.insert(KEY, batches());
+                    state.receipts.insert(KEY, batches());
                 }),
             ],
         );

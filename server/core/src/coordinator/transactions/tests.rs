@@ -103,7 +103,8 @@ fn a_full_coordinator_serves_its_ids_and_evicts_only_idle_ones() {
     let mut log = Log::default();
     let producer = log.init();
     let numbered = |number: usize| TransactionalId::new(&format!("{number:0>40}")).unwrap();
-    let count = (0..usize::MAX).take_while(|it| log.init_as(numbered(*it), None).is_ok()).count();
+    let count =
+        (0..usize::MAX).take_while(|number| log.init_as(numbered(*number), None).is_ok()).count();
     assert!(count > 17_000, "{count}");
     assert_eq!(log.init_as(numbered(count), None), Err(ErrorKind::PolicyViolation));
     log.add(producer).unwrap();

@@ -173,23 +173,29 @@ mod tests {
             valid,
             Image::check_invariants,
             &[
-                ("both registered and removed", |it| _ = it.removed.insert(NodeId(1), Uuid::nil())),
-                ("no registration", |it| _ = it.states.insert(NodeId(9), BrokerState::Leaving)),
-                ("is indexed under", |it| it.coordinators[0].group = GroupId::new(1)),
-                ("never allocated", |it| it.next_group = GroupId::new(2)),
-                ("has no replica", |it| it.coordinators[0].replicas.clear()),
-                ("two replicas on broker 2", |it| it.coordinators[0].replicas = nodes(&[2])),
-                ("unknown broker", |it| it.brokers.clear()),
-                ("joining replicas", |it| it.coordinators[0].joining.clear()),
-                ("no incarnation", |it| it.coordinators[0].replicas = nodes(&[3])),
-                ("future revision", |it| it.revision = 0),
-                ("no placement", |it| it.coordinators.clear()),
-                ("but no move", |it| _ = it.given_up.insert(GroupId::new(1), nodes(&[3]))),
-                ("indexed id", |it| it.names.insert_mut(topic_id(2), topic(1))),
-                ("has an origin", |it| _ = it.names.remove_mut(&topic_id(1))),
-                ("has a chosen factor", |it| it.single_replica_topics.insert_mut(topic_id(2))),
-                ("too early", |it| it.single_replica_topics.insert_mut(topic_id(1))),
-                ("the totals are", |it| it.totals.placed_bytes += 1),
+                ("both registered and removed", |image| {
+                    _ = image.removed.insert(NodeId(1), Uuid::nil());
+                }),
+                ("no registration", |image| {
+                    _ = image.states.insert(NodeId(9), BrokerState::Leaving);
+                }),
+                ("is indexed under", |image| image.coordinators[0].group = GroupId::new(1)),
+                ("never allocated", |image| image.next_group = GroupId::new(2)),
+                ("has no replica", |image| image.coordinators[0].replicas.clear()),
+                ("two replicas on broker 2", |image| image.coordinators[0].replicas = nodes(&[2])),
+                ("unknown broker", |image| image.brokers.clear()),
+                ("joining replicas", |image| image.coordinators[0].joining.clear()),
+                ("no incarnation", |image| image.coordinators[0].replicas = nodes(&[3])),
+                ("future revision", |image| image.revision = 0),
+                ("no placement", |image| image.coordinators.clear()),
+                ("but no move", |image| _ = image.given_up.insert(GroupId::new(1), nodes(&[3]))),
+                ("indexed id", |image| image.names.insert_mut(topic_id(2), topic(1))),
+                ("has an origin", |image| _ = image.names.remove_mut(&topic_id(1))),
+                ("has a chosen factor", |image| {
+                    image.single_replica_topics.insert_mut(topic_id(2));
+                }),
+                ("too early", |image| image.single_replica_topics.insert_mut(topic_id(1))),
+                ("the totals are", |image| image.totals.placed_bytes += 1),
             ],
         );
     }
@@ -214,9 +220,10 @@ mod tests {
             2 => add_partitions(image, number, 1),
             3 => Command::DeleteTopic { name: topic(number), id: topic_id(number) },
             4 => create_coordinators(image, 2),
-            5 => {
-                Command::FinishMove { group, since: image.move_of(group).map_or(0, |it| it.since) }
-            }
+            5 => Command::FinishMove {
+                group,
+                since: image.move_of(group).map_or(0, |current| current.since),
+            },
             6 => Command::SetBrokerState { broker, state: BrokerState::Leaving },
             7 => Command::RemoveBroker { broker },
             8 => {

@@ -81,7 +81,7 @@ impl Image {
     pub(super) fn presume_single_replica_choices(&mut self) {
         let is_single = |placement: &Placement| {
             let group = placement.group;
-            let target = self.move_of(group).map_or(&placement.replicas, |it| &it.target);
+            let target = self.move_of(group).map_or(&placement.replicas, |ongoing| &ongoing.target);
             target.len() == 1 && self.recovered_from(group).is_none()
         };
         let mut chosen = Vec::new();

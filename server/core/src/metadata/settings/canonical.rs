@@ -58,7 +58,8 @@ pub fn is_satisfied(name: &str, current: Option<&str>, desired: &str) -> bool {
     }
     let canonical = |value| Setting::named(name).ok()?.canonical(value).ok();
     current.is_some_and(|current| {
-        current == desired || canonical(current).is_some_and(|it| Some(it) == canonical(desired))
+        current == desired
+            || canonical(current).is_some_and(|text| Some(text) == canonical(desired))
     })
 }
 

@@ -84,8 +84,8 @@ fn a_corrupt_partition_is_detected() {
         || with_open_transaction().machine,
         PartitionMachine::check_invariants,
         &[
-            ("7 can be evicted", |it| it.state.producers.set_in_transaction(7, false)),
-            ("8 is pinned", |it| it.state.producers.set_in_transaction(8, true)),
+            ("7 can be evicted", |machine| machine.state.producers.set_in_transaction(7, false)),
+            ("8 is pinned", |machine| machine.state.producers.set_in_transaction(8, true)),
             ("tombstones are removed", corrupt_goal),
         ],
     );

@@ -92,8 +92,8 @@ impl Tracker {
 
     /// Follows a command that commits the copied transactions that began below an offset.
     pub(super) fn commit_copied(&mut self, below: u64) {
-        self.open.retain(|_, Tracked { transaction: it, .. }| {
-            !it.is_copied || it.batches.is_none_or(|(first, _)| first >= below)
+        self.open.retain(|_, Tracked { transaction, .. }| {
+            !transaction.is_copied || transaction.batches.is_none_or(|(first, _)| first >= below)
         });
     }
 
@@ -112,7 +112,9 @@ impl Tracker {
 
     /// Stops following a producer's transaction, which has no further entry.
     fn leave(&mut self, id: i64, has_ended: bool) {
-        let Some(left) = self.open.remove(&id).filter(|it| it.holes < self.holes) else { return };
+        let Some(left) = self.open.remove(&id).filter(|tracked| tracked.holes < self.holes) else {
+            return;
+        };
         self.set_end(left.crossing, End::Hidden);
         let (holes, before) = (left.holes..self.holes, Some(left.transaction));
         self.crossings.push(Crossing { holes, before, has_ended, after: None });

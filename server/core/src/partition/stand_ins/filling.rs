@@ -107,7 +107,8 @@ impl Filling {
 
     fn contents(&self, tier: Option<&Tier>) -> Vec<(EntryKind, Bytes)> {
         let empty = self.offsets.end - self.offsets.start - count(self.markers.len());
-        let spans = (0..empty.div_ceil(SPAN_MAX.into())).map(|it| empty - it * u64::from(SPAN_MAX));
+        let spans =
+            (0..empty.div_ceil(SPAN_MAX.into())).map(|index| empty - index * u64::from(SPAN_MAX));
         let empty = spans.map(|span| RecordBatch::hole(0, capped_span(span)));
         // Sort the aborts last, so that one of them gets the hole's last offset. A replay then
         // removes the rows that the original markers have left in the index of aborts.

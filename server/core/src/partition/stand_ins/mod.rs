@@ -116,7 +116,7 @@ impl DamagedReplica {
     /// Returns the holes, with the stand-ins for the active packs and their index.
     fn holes_with_packs(&self) -> io::Result<Vec<Filling>> {
         let mut holes = holes_of(&self.damage);
-        let Some(at) = self.remains().pack_index()?.map(|it| it.index.get()) else {
+        let Some(at) = self.remains().pack_index()?.map(|position| position.index.get()) else {
             return Ok(holes);
         };
         let set_entry = |holes: &mut [Filling], entry| {
@@ -130,7 +130,9 @@ impl DamagedReplica {
         if index.is_none() && is_lost {
             let purged = self.remains().purged()?;
             let mut repack = LastRepack::default();
-            self.visit(purged.map_or(0, |it| it.first_kept().get())..at, |it| repack.follow(it))?;
+            self.visit(purged.map_or(0, |it| it.first_kept().get())..at, |entry| {
+                repack.follow(entry)
+            })?;
             index = repack.into_index(at, purged.map_or(0, |it| it.next_offset.get()), &holes)?;
         } else if index.is_none() {
             self.visit(at..at + 1, |entry| {

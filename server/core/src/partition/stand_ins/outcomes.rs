@@ -141,8 +141,8 @@ fn fill(crossing: &Crossing, fate: Fate, evidence: &Evidence, holes: &mut [Filli
     // Prefer a hole that fits both the marker and the bridge command. A marker displaces the bridge
     // only if a proven end shows that the hole had no command.
     let keeps_bridge = |it: &Filling| it.may_have_marker(it.may_have(EntryKind::Command).into());
-    let replaces_bridge = |it: &Filling| {
-        matches!(fate, Fate::Ended(_)) && it.opened.is_empty() && it.may_have_marker(0)
+    let replaces_bridge = |hole: &Filling| {
+        matches!(fate, Fate::Ended(_)) && hole.opened.is_empty() && hole.may_have_marker(0)
     };
     let at = holes.iter().position(keeps_bridge).or_else(|| holes.iter().position(replaces_bridge));
     let is_complete = match at.and_then(|at| holes.get_mut(at..)) {
@@ -175,7 +175,7 @@ fn admit(crossing: &Crossing, evidence: &Evidence, holes: &mut [Filling]) -> boo
         let unless = if sequel.end == End::Open { "" } else { ", unless its marker is intact" };
         hole.doubts.push(doubt(producer.id, &format!("from {} on", sequel.offset)) + unless);
     }
-    let mut known = evidence.still_open.iter().flatten().filter_map(|it| it.admission.clone());
+    let mut known = evidence.still_open.iter().flatten().filter_map(|open| open.admission.clone());
     hole.opened.push(match known.find(|it| it.producer == producer && !has_marker) {
         Some(open) => OpenTransaction { first_offset: None, ..open },
         None => OpenTransaction {

@@ -85,7 +85,7 @@ impl LastRepack {
             let after = listed.last().map_or(self.from, |last| last.index.next().get());
             let between = after..pack.map_or(at, |pack| pack.index.get());
             let candidates = holes.iter().filter(|hole| hole.may_have(EntryKind::Trim));
-            let lost = candidates.flat_map(Filling::free).rfind(|it| between.contains(it));
+            let lost = candidates.flat_map(Filling::free).rfind(|index| between.contains(index));
             if let Some(lost) = lost.filter(|_| listed.last().map_or(0, |it| it.end.get()) < first)
             {
                 let end = [RecordBatch::hole(first.cast_signed() - 1, 1)];

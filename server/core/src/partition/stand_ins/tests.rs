@@ -126,7 +126,7 @@ fn a_replay_of_stand_ins_shows_no_aborted_record_and_hides_only_named_ones() {
             for entry in intact().filter(|it| it.header.kind == EntryKind::Data) {
                 let batch = RecordBatch::stored(entry.payload.clone()).unwrap();
                 let (id, offset) = (batch.producer_id(), entry.header.base_offset.get());
-                let [was, is] = [&original, &replayed].map(|it| it.is_committed(id, offset));
+                let [was, is] = [&original, &replayed].map(|state| state.is_committed(id, offset));
                 let is_named = hole.doubts.iter().any(|it| it.contains(&format!("producer {id} ")));
                 let is_right = batch.is_control() || is == was || (is_named && is != Some(true));
                 assert!(is_right, "{case}: offset {offset} was {was:?}, and is {is:?}");

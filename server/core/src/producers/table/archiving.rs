@@ -67,10 +67,10 @@ impl OneShotBatch {
 
 impl ProducerStateEntry {
     fn archived(&self, id: ProducerId) -> impl DoubleEndedIterator<Item = ArchivedBatch> {
-        self.recent.iter().map(move |it| {
-            let (first, last) = (it.first, it.last);
+        self.recent.iter().map(move |recent| {
+            let (first, last) = (recent.first, recent.last);
             let batch = Sequenced { producer_id: id.get(), epoch: self.epoch, first, last };
-            ArchivedBatch::new(&batch, it.base_offset)
+            ArchivedBatch::new(&batch, recent.base_offset)
         })
     }
 }
@@ -184,7 +184,8 @@ mod tests {
             assert_eq!(table.headroom(id(0)), 7);
             write(&mut table, id(0), 2);
             assert_eq!(table.headroom(id(0)), 6);
-            let mut ids: Vec<_> = table.next_run(id(0)).iter().map(|it| it.producer_id).collect();
+            let mut ids: Vec<_> =
+                table.next_run(id(0)).iter().map(|batch| batch.producer_id).collect();
             ids.dedup();
             assert_eq!(ids, [id(4).get(), id(0).get()]);
 
@@ -205,7 +206,8 @@ mod tests {
                     archived.extend(run.iter().map(|it| it.producer_id));
                 }
                 write(&mut table, id(number), 0);
-                let is_known = |it| table.contains(id(it)) || archived.contains(&id(it).get());
+                let is_known =
+                    |number| table.contains(id(number)) || archived.contains(&id(number).get());
                 assert!((0..=number).all(is_known), "{number}");
             }
         }

@@ -94,13 +94,17 @@ mod tests {
             valid,
             Table::check_invariants,
             &[
-                ("0 of 1 producers", |it| it.producers_by_age.clear()),
-                ("0 of 1 keys", |it| it.one_shots_by_age.clear()),
-                ("count as archived", |it| it.archived_keys.len = 1),
-                ("has 1 keys", |it| it.limits.keys_max = 0),
-                ("7 has 0 batches", |it| it.producers.values_mut().next().unwrap().recent.clear()),
-                ("producer 7 is misplaced", |it| it.clock = 0),
-                ("is misplaced", |it| it.one_shots.values_mut().next().unwrap().last_write = 0),
+                ("0 of 1 producers", |table| table.producers_by_age.clear()),
+                ("0 of 1 keys", |table| table.one_shots_by_age.clear()),
+                ("count as archived", |table| table.archived_keys.len = 1),
+                ("has 1 keys", |table| table.limits.keys_max = 0),
+                ("7 has 0 batches", |table| {
+                    table.producers.values_mut().next().unwrap().recent.clear();
+                }),
+                ("producer 7 is misplaced", |table| table.clock = 0),
+                ("is misplaced", |table| {
+                    table.one_shots.values_mut().next().unwrap().last_write = 0;
+                }),
             ],
         );
     }

@@ -115,7 +115,8 @@ impl Dispatcher {
     }
 
     pub(super) fn failed_in(&self, offsets: &Range<u64>, state: Failed) -> Vec<Range<u64>> {
-        let runs = self.progress.failed.overlapping(offsets).filter(|(_, it)| **it == state);
+        let runs =
+            self.progress.failed.overlapping(offsets).filter(|(_, failed)| **failed == state);
         let clamped = runs.map(|(run, _)| run.start.max(offsets.start)..run.end.min(offsets.end));
         clamped.filter(|run| !run.is_empty()).collect()
     }

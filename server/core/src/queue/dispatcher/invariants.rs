@@ -163,19 +163,19 @@ mod tests {
             valid,
             Dispatcher::check_invariants,
             &[
-                ("record 0 has no timer", |it| it.timers.clear()),
-                ("the key of record 0", |it| it.locked_keys.clear()),
-                ("record 1 is ready out of turn", |it| _ = it.ready.insert(1)),
-                ("record 2 is deliverable", |it| it.ready.clear()),
-                ("record 3 would get no dead letter", |it| it.dying.clear()),
-                ("scheduled records", |it| it.progress.next = 4),
-                ("ready: 2", |it| _ = it.ready.insert(9)),
-                ("locked: 0", |it| it.locked = 0),
-                ("cause_bytes: 0", |it| it.cause_bytes = 0),
-                ("record 4 is pending although", |it| {
-                    it.progress.jobs.marks.set(4, 1000, Mark::Cancelled);
+                ("record 0 has no timer", |dispatcher| dispatcher.timers.clear()),
+                ("the key of record 0", |dispatcher| dispatcher.locked_keys.clear()),
+                ("record 1 is ready out of turn", |dispatcher| _ = dispatcher.ready.insert(1)),
+                ("record 2 is deliverable", |dispatcher| dispatcher.ready.clear()),
+                ("record 3 would get no dead letter", |dispatcher| dispatcher.dying.clear()),
+                ("scheduled records", |dispatcher| dispatcher.progress.next = 4),
+                ("ready: 2", |dispatcher| _ = dispatcher.ready.insert(9)),
+                ("locked: 0", |dispatcher| dispatcher.locked = 0),
+                ("cause_bytes: 0", |dispatcher| dispatcher.cause_bytes = 0),
+                ("record 4 is pending although", |dispatcher| {
+                    dispatcher.progress.jobs.marks.set(4, 1000, Mark::Cancelled);
                 }),
-                ("redriven", |it| it.redriven.insert(0..1)),
+                ("redriven", |dispatcher| dispatcher.redriven.insert(0..1)),
             ],
         );
     }

@@ -223,7 +223,7 @@ impl Dispatcher {
     /// Returns the first two unfinished records of a key.
     fn first_of(&self, key: u32) -> [Option<u64>; 2] {
         let earliest = (key, Turn { position: 0, due_ms: i64::MIN }, 0);
-        let with_key = self.keys.range(earliest..).take_while(|(it, ..)| *it == key);
+        let with_key = self.keys.range(earliest..).take_while(|(other, ..)| *other == key);
         let mut offsets = with_key.map(|(.., offset)| *offset);
         [offsets.next(), offsets.next()]
     }

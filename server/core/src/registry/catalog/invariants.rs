@@ -39,7 +39,7 @@ impl Catalog {
         ensure!(highest.is_none_or(|id| *id <= self.last_id), "an id is above the last one");
         let settings = self.configs.keys().chain(self.modes.keys());
         bytes += settings.map(|subject| setting_bytes(subject.as_deref())).sum::<usize>();
-        bytes += self.context_uses.iter().map(|it| setting_bytes(Some(&it.0))).sum::<usize>();
+        bytes += self.context_uses.iter().map(|usage| setting_bytes(Some(&usage.0))).sum::<usize>();
         ensure!(bytes == self.bytes, "{} bytes are counted instead of {bytes}", self.bytes);
         Ok(())
     }
@@ -63,15 +63,17 @@ mod tests {
             valid,
             Catalog::check_invariants,
             &[
-                ("has no versions", |it| it.subjects.insert_mut("t".into(), Map::default())),
-                ("not among the uses", |it| it.uses = Set::default()),
-                ("has no version", |it| it.uses.insert_mut((7, "t".into(), 1))),
-                ("does not resolve", |it| it.schemas = Map::default()),
-                ("in use and retired", |it| it.retired.insert_mut(7, [0; 32])),
-                ("not indexed", |it| it.guids = Set::default()),
-                ("not in use", |it| it.identities.insert_mut(([0; 32], 8))),
-                ("above the last", |it| it.last_id = 6),
-                ("are counted", |it| it.bytes += 1),
+                ("has no versions", |catalog| {
+                    catalog.subjects.insert_mut("t".into(), Map::default());
+                }),
+                ("not among the uses", |catalog| catalog.uses = Set::default()),
+                ("has no version", |catalog| catalog.uses.insert_mut((7, "t".into(), 1))),
+                ("does not resolve", |catalog| catalog.schemas = Map::default()),
+                ("in use and retired", |catalog| catalog.retired.insert_mut(7, [0; 32])),
+                ("not indexed", |catalog| catalog.guids = Set::default()),
+                ("not in use", |catalog| catalog.identities.insert_mut(([0; 32], 8))),
+                ("above the last", |catalog| catalog.last_id = 6),
+                ("are counted", |catalog| catalog.bytes += 1),
             ],
         );
     }

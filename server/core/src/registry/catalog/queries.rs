@@ -96,7 +96,7 @@ impl Catalog {
         // Several schemas can match, because equal texts in two formats have the same computed
         // GUID. Prefer the schema whose own GUID is the requested one.
         let holders = self.guids.range((guid, 0)..=(guid, i32::MAX));
-        holders.filter_map(|(_, id)| self.schemas.get(id)).min_by_key(|it| it.guid != guid)
+        holders.filter_map(|(_, id)| self.schemas.get(id)).min_by_key(|schema| schema.guid != guid)
     }
 
     /// Returns whether another registry has stored schemas in contexts.
@@ -120,7 +120,8 @@ impl Catalog {
 
     /// Returns the versions that use an id, including the soft-deleted ones, in ascending order.
     pub fn versions_of(&self, id: i32) -> impl Iterator<Item = &Version> {
-        let uses = self.uses.range((id, Arc::default(), 0)..).take_while(move |it| it.0 == id);
+        let uses =
+            self.uses.range((id, Arc::default(), 0)..).take_while(move |usage| usage.0 == id);
         uses.filter_map(|(_, subject, number)| self.subjects.get(subject)?.get(number))
     }
 

@@ -115,8 +115,12 @@ impl ClusterFolder {
             recorded.iter().map(|it| read_certificate(it)).collect::<Result<_, _>>()?;
         // One holder's damaged file must not prevent the revocation of another.
         all.extend(self.holder_files()?.iter().filter_map(|path| read_certificate(path).ok()));
-        all.sort_by_cached_key(|it| {
-            (it.info.holder.to_string(), it.issued_ms(), it.serial.clone())
+        all.sort_by_cached_key(|certificate| {
+            (
+                certificate.info.holder.to_string(),
+                certificate.issued_ms(),
+                certificate.serial.clone(),
+            )
         });
         all.dedup();
         Ok(all)

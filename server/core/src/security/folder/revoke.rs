@@ -53,8 +53,10 @@ impl ClusterFolder {
     pub fn revoke_serial(&self, serial: &str) -> io::Result<Revocation> {
         let digits = |text: &str| text.replace(':', "").trim_start_matches('0').to_uppercase();
         let _lock = self.lock()?;
-        let found =
-            self.issued()?.into_iter().find(|it| digits(&it.serial_text()) == digits(serial));
+        let found = self
+            .issued()?
+            .into_iter()
+            .find(|certificate| digits(&certificate.serial_text()) == digits(serial));
         let remedy = "revoke it with --certificate, --user or --node";
         self.revoke_one(
             found.ok_or_else(|| {

@@ -152,7 +152,7 @@ impl<'de> Visitor<'de> for HeadersVisitor {
 /// Returns whether `text` is padded or decodes to readable text. Plain text almost never does
 /// either.
 fn is_evidently_base64(text: &str, decoded: &[u8]) -> bool {
-    let is_readable = str::from_utf8(decoded).is_ok_and(|it| !it.contains(char::is_control));
+    let is_readable = str::from_utf8(decoded).is_ok_and(|plain| !plain.contains(char::is_control));
     text.ends_with('=') || (text.len().is_multiple_of(4) && is_readable)
 }
 

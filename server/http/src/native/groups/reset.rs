@@ -180,7 +180,9 @@ pub(super) async fn reset(
     let starts = offsets.iter().map(start).collect::<Result<NewStarts, Error>>()?;
     principal.check_partitions(Operation::Read, starts.keys())?;
     if !dry_run && !offsets.is_empty() {
-        check_no_members(groups.members_with_hosts(&group).await.map_or(0, |it| it.len()))?;
+        check_no_members(
+            groups.members_with_hosts(&group).await.map_or(0, |members| members.len()),
+        )?;
     }
     let change = GuardedChange::MoveOffsets(group.clone(), starts);
     let report = query.check(&state, &principal, &[change]).await?;

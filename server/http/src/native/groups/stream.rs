@@ -100,7 +100,8 @@ impl FromRequestParts<HttpState> for StreamConnection {
 
     async fn from_request_parts(parts: &mut Parts, state: &HttpState) -> Result<Self, Error> {
         let ResponseBudget(budget) = ResponseBudget::from_request_parts(parts, state).await?;
-        let tracker = ConnectionInfo::of(&parts.extensions).map(|it| it.tracker.clone());
+        let tracker =
+            ConnectionInfo::of(&parts.extensions).map(|connection| connection.tracker.clone());
         let tracker = tracker.ok_or_else(|| {
             Error::new(ErrorKind::Internal, "the request has no connection information")
         })?;

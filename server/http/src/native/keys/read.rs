@@ -274,7 +274,8 @@ impl<'a> Rendering<'a> {
         page: &KeyPage,
     ) -> Result<Self, Error> {
         let pages = page.records.iter().map(|record| {
-            let batch = record.batch().map_err(|it| Error::new(ErrorKind::PartitionBroken, it))?;
+            let batch =
+                record.batch().map_err(|error| Error::new(ErrorKind::PartitionBroken, error))?;
             Ok(Fetched { from: record.offset, batches: vec![batch], tail: page.ends })
         });
         Ok(Self { state, topic, partition, pages: pages.collect::<Result<_, Error>>()? })

@@ -68,8 +68,8 @@ pub(super) async fn count(
                     format!("no queue named {name:?}"),
                 ));
             }
-            let place = |it: &FirstKept| {
-                (TopicPartition::new(topic.clone(), PartitionId(it.partition)), it.offset)
+            let place = |kept: &FirstKept| {
+                (TopicPartition::new(topic.clone(), PartitionId(kept.partition)), kept.offset)
             };
             let starts = offsets.iter().map(place).collect();
             match queue {

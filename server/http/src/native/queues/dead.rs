@@ -53,7 +53,8 @@ pub(super) async fn list(
         .await?;
     let mut page = DeadRecords::default();
     page.records = records;
-    page.next = next.map(|it| format!("{}:{}:{}", it.topic, it.partition, it.offset));
+    page.next =
+        next.map(|cursor| format!("{}:{}:{}", cursor.topic, cursor.partition, cursor.offset));
     Ok(Json(page))
 }
 

@@ -114,7 +114,9 @@ pub(super) async fn list(
         page.topic_ids.insert(job.topic.clone(), topic.id);
     }
     page.jobs = jobs;
-    page.next = next.map(|it| format!("{}:{}:{}:{}", it.due_at, it.topic, it.partition, it.offset));
+    page.next = next.map(|cursor| {
+        format!("{}:{}:{}:{}", cursor.due_at, cursor.topic, cursor.partition, cursor.offset)
+    });
     Ok(Json(page))
 }
 

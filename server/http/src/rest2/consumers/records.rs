@@ -68,7 +68,7 @@ pub(super) async fn poll(
     let schema_format = view.settings.get(FORMAT_KEY).and_then(|name| SchemaFormat::named(name));
     let format = if schema_format.is_some() { MediaType::V2Json } else { embedded_format(&view) };
     let response_type = match schema_format {
-        Some(it) if media::accepts_explicitly(&headers, it.media_type) => it.media_type,
+        Some(format) if media::accepts_explicitly(&headers, format.media_type) => format.media_type,
         Some(_) => MediaType::negotiate(&headers, &[MediaType::V2, MediaType::Json])?.name(),
         None => negotiate(&headers, format)?.name(),
     };

@@ -101,13 +101,13 @@ pub(crate) async fn list(
             group_type: kind.to_owned(),
         });
     }
-    groups.extend(share::groups::list(client).filter(|it| is_visible(&it.group_id)));
+    groups.extend(share::groups::list(client).filter(|group| is_visible(&group.group_id)));
     let matches_filter = |filter: &[String], value: &str| {
         filter.is_empty() || filter.iter().any(|it| it.eq_ignore_ascii_case(value))
     };
-    groups.retain(|it| {
-        matches_filter(&request.states_filter, &it.group_state)
-            && matches_filter(&request.types_filter, &it.group_type)
+    groups.retain(|group| {
+        matches_filter(&request.states_filter, &group.group_state)
+            && matches_filter(&request.types_filter, &group.group_type)
     });
     list_groups::Response { groups, ..Default::default() }
 }

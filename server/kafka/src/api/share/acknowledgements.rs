@@ -65,9 +65,11 @@ impl Acknowledgements {
         };
         let mut batches: BTreeMap<PartitionKey, Vec<AcknowledgementBatch>> = BTreeMap::new();
         for Topic { topic_id, partitions } in topics {
-            for it in partitions.into_iter().filter(|it| !it.acknowledgement_batches.is_empty()) {
-                let key = (topic_id, it.partition_index);
-                batches.entry(key).or_default().extend(it.acknowledgement_batches);
+            for partition in
+                partitions.into_iter().filter(|it| !it.acknowledgement_batches.is_empty())
+            {
+                let key = (topic_id, partition.partition_index);
+                batches.entry(key).or_default().extend(partition.acknowledgement_batches);
             }
         }
         let mut leaders = LeaderLookup::new(client, queue);

@@ -61,10 +61,12 @@ async fn describe_group(client: &Client, name: &str) -> Result<DescribedGroup, S
     let members = group.members.iter().map(|(id, member)| {
         let assigned = assignment(&image, &queue, &group, id).into_iter();
         let assigned =
-            assigned.filter(|(topic, _)| is_visible(topic)).map(|(topic, it)| TopicPartitions {
-                topic_id: it.topic_id,
-                topic_name: topic.to_string(),
-                partitions: it.partitions,
+            assigned.filter(|(topic, _)| is_visible(topic)).map(|(topic, assignment)| {
+                TopicPartitions {
+                    topic_id: assignment.topic_id,
+                    topic_name: topic.to_string(),
+                    partitions: assignment.partitions,
+                }
             });
         let subscribed = member.topics.iter().filter(is_visible);
         Member {

@@ -142,7 +142,7 @@ async fn subscribe_queue(
     let is_missing = |topic: &&TopicName| {
         image
             .topic(topic)
-            .is_ok_and(|it| current.is_none_or(|queue| !queue.topics.contains_key(&it.id)))
+            .is_ok_and(|stored| current.is_none_or(|queue| !queue.topics.contains_key(&stored.id)))
     };
     let subscribe: BTreeSet<TopicName> = topics.iter().filter(is_missing).cloned().collect();
     if let Some(queue) = current.filter(|_| subscribe.is_empty()) {

@@ -29,7 +29,7 @@ pub(crate) async fn describe_offsets(
 ) -> describe::Response {
     let mut groups = Vec::new();
     for describe::RequestGroup { group_id, topics } in
-        distinct(request.groups, |it| it.group_id.clone())
+        distinct(request.groups, |group| group.group_id.clone())
     {
         let mut group = describe::ResponseGroup { group_id, ..Default::default() };
         match describe_group(client, &group.group_id, topics).await {

@@ -99,11 +99,11 @@ impl PartitionResults {
         }
         let addresses = nodes.into_iter().filter_map(|node| client.address(&image, node));
         addresses
-            .map(|it| NodeEndpoint {
-                node_id: it.node,
-                host: it.host,
-                port: it.port,
-                rack: it.rack,
+            .map(|address| NodeEndpoint {
+                node_id: address.node,
+                host: address.host,
+                port: address.port,
+                rack: address.rack,
             })
             .collect()
     }

@@ -145,9 +145,9 @@ async fn matching_summaries(
     // Matching a pattern and the ACLs against every id of the node takes too long for an async
     // task.
     let matching = blocking(move || {
-        summaries.retain(|it| {
-            let id = &it.transactional_id;
-            filter.matches(it)
+        summaries.retain(|summary| {
+            let id = &summary.transactional_id;
+            filter.matches(summary)
                 && permissions.may(Operation::Describe, ResourceKind::TransactionalId, id)
         });
         summaries

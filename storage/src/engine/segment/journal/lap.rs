@@ -98,7 +98,8 @@ impl Lap {
 
 /// Corrects the record at the start of `bytes`, if it has one flipped bit.
 fn correct_bit(bytes: &mut [u8], header: JournalHeader) -> bool {
-    let prefix = RecordPrefix::read(bytes).filter(|it| (it.lap ^ header.lap).count_ones() <= 1);
+    let prefix =
+        RecordPrefix::read(bytes).filter(|prefix| (prefix.lap ^ header.lap).count_ones() <= 1);
     let Some(RecordPrefix { crc, len, .. }) = prefix else { return false };
     let located = bytes.get(4..len).and_then(|covered| {
         let difference = crc ^ ChecksumSeed::from_salt(header.salt).checksum(covered);

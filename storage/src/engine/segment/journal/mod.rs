@@ -171,7 +171,8 @@ impl Journal {
         };
         let has_gaps = lap.loss.is_some();
         let finding =
-            match lap.loss.as_ref().or(lap.repaired.as_ref()).map(|it| corrupt_journal(it)) {
+            match lap.loss.as_ref().or(lap.repaired.as_ref()).map(|reason| corrupt_journal(reason))
+            {
                 // A clean stop has synced every segment, so only another stop can lose writes here.
                 Some(damage) if has_gaps && restart.last_stop != LastStop::Clean => {
                     Some(restart.accept(&damage.to_string())?)

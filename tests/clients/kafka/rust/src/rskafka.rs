@@ -59,7 +59,7 @@ async fn codecs(client: &Client) -> Outcome {
     let mut sent = Vec::new();
     for codec in [NoCompression, Gzip, Lz4, Snappy, Zstd] {
         let first = sent.len() as i64;
-        let records: Vec<_> = (first..first + 100).map(|it| record(it, stored_now())).collect();
+        let records: Vec<_> = (first..first + 100).map(|number| record(number, stored_now())).collect();
         let offsets = partition.produce(records.clone(), codec).await?;
         assert_eq!(offsets, Vec::from_iter(first..first + 100), "{codec:?}");
         sent.extend(records);
