@@ -87,8 +87,8 @@ struct FollowersState {
     newest: Option<(Position, NodeId)>,
     /// The follower that most recently lost acknowledged entries, and the last index it lost.
     last_loss: Option<(NodeId, Index)>,
-    /// openraft sends entries and heartbeats through separate clients, and either can be the first
-    /// to see a loss.
+    /// The entries that each follower has acknowledged. They are kept here because openraft sends
+    /// entries and heartbeats through separate clients, and either can be the first to see a loss.
     acknowledged: BTreeMap<NodeId, AcknowledgedEntries>,
     observed: VecDeque<ObservedEntry>,
 }

@@ -164,8 +164,8 @@ impl PeerLog {
         headers.into_iter().map(to_entry).collect()
     }
 
-    /// Returns the head of the reply and its payloads. A plain rejection begins with a length that
-    /// exceeds it.
+    /// Returns the header of the reply and its payloads. A plain rejection yields `None`, because
+    /// its first four bytes, read as the header's length, exceed the size of the reply.
     async fn call<T: DeserializeOwned>(&self, request: &Request) -> Option<(T, Bytes)> {
         let Self { node, group, .. } = *self;
         let (body, deadline) = (vec![codec::encode(request).into()], Instant::now() + TIMEOUT);

@@ -17,7 +17,8 @@ use std::io;
 use std::ops::Range;
 use storage::{GroupId, Note, Remains, Store};
 
-/// From this number of differences on, a new one widens another between the same replicas.
+/// Once this many differences are known, a new one is merged into a known one that divides the
+/// replicas in the same way.
 const SEPARATE_MAX: usize = 16;
 /// The maximum number of differences. Five replicas can be divided in 51 ways.
 const DIFFERENCES_MAX: usize = 128;
@@ -111,8 +112,8 @@ impl Difference {
         true
     }
 
-    /// A side without records can be replaced without consent, so it matches only another such
-    /// side.
+    /// Returns whether `other` divides the replicas in the same way. A side without records can be
+    /// replaced without consent, so it matches only another such side.
     fn has_sides_of(&self, other: &Self) -> bool {
         let shape = |side: &Side| (side.members.clone(), side.is_incomplete, side.records == 0);
         self.sides.iter().map(shape).eq(other.sides.iter().map(shape))

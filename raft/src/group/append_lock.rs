@@ -17,9 +17,9 @@ use tokio::time::{Instant, timeout_at};
 
 /// A condition on the records of the log, under which a batch is appended.
 pub trait Condition: Send + Sync {
-    /// Decides while every earlier batch is applied, except those that have a condition too. The
-    /// conditions must keep out each other where they overlap, so a positive result is a guard that
-    /// is kept until the batch is applied.
+    /// Evaluates the condition once every earlier batch is applied, except those that have a
+    /// condition too. Returns a guard if the condition holds. The guard is kept until the batch is
+    /// applied, and must exclude every other batch whose condition overlaps.
     fn check(&self) -> BoxFuture<'_, Option<Arc<dyn Send + Sync>>>;
 }
 
@@ -63,8 +63,9 @@ impl AppendLock {
         self.wait(Arc::clone(&self.lock).write_owned(), deadline).await.map(Arc::new)
     }
 
-    /// Returns the guard of the conditional batches. While other batches wait, only those that
-    /// arrived before it was taken may share it, so the two kinds take turns.
+    /// Returns the guard that conditional batches share. While batches without a condition wait,
+    /// only the conditional batches that arrived before the guard was acquired may share it, so the
+    /// two kinds alternate.
     pub(super) async fn joint(&self, deadline: Instant) -> Result<ExclusiveGuard, NotAppended> {
         let serial_at_arrival = self.joint_serial.load(Ordering::SeqCst);
         let acquire = async {

@@ -579,7 +579,8 @@ impl Group {
     }
 
     /// Returns whether a follower whose log ends at `matching` is close enough to `committed` to
-    /// count as in sync. It is not if it must pass a hole, however little it lacks.
+    /// count as in sync. A follower that still needs a damaged entry is not, however little it
+    /// lacks.
     fn is_within_lag(&self, matching: Index, committed: Index) -> bool {
         if matching >= committed {
             return true;

@@ -138,8 +138,8 @@ impl Inbox {
         previous
     }
 
-    /// Takes the next round, if one is due. `park` is asked whether one that could be held has to
-    /// wait for [`Inbox::unpark`].
+    /// Takes the next round, if one is due. For a round that may be held, `park` decides whether it
+    /// has to wait for [`Inbox::unpark`].
     pub(super) fn take(&mut self, park: impl FnOnce() -> bool) -> Option<Taken> {
         if self.is_submitting || self.waiting.is_empty() {
             return None;

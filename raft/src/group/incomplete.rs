@@ -77,8 +77,8 @@ impl Group {
         (missing.holders.is_some() || self.inner.replica.gap.is_lasting()).then_some(missing)
     }
 
-    /// Returns the lasting gap. With other storage, only the machine's owner can determine whether
-    /// its records are lost.
+    /// Returns the lasting gap, unless records are offloaded to other storage. Only the machine's
+    /// owner can then determine whether the missing records are lost.
     pub(super) fn reported_gap(&self) -> Option<MissingRecords> {
         self.lasting_gap().filter(|_| !self.inner.replica.gap.is_offloading())
     }

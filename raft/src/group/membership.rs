@@ -283,9 +283,9 @@ impl Group {
         (step, log_id)
     }
 
-    /// Verifies the entries that the caught-up ones of `voters` still lack, and returns the one
-    /// that is furthest behind if any is damaged. Nothing may have read those entries yet, and a
-    /// quorum that needs that voter would never commit again.
+    /// Verifies the entries that the caught-up members of `voters` still lack, and returns the
+    /// voter that is furthest behind if any entry is damaged. The damage may be undetected so far,
+    /// and a quorum that needs that voter would never commit again.
     async fn blocked_by_damage(&self, voters: &BTreeSet<Member>) -> Option<Member> {
         let followers = self.replicas()?.into_iter();
         let counted = followers.filter(|it| voters.contains(&it.member) && self.is_caught_up(it));

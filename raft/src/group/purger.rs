@@ -30,7 +30,7 @@ enum Next {
     Retry,
 }
 
-/// Never returns.
+/// Purges the log whenever more of it may have become purgeable. Never returns.
 pub(super) async fn purge_continually(group: &Inner) {
     let mut purger = Purger { group, unreadable_from: None };
     loop {

@@ -78,8 +78,8 @@ impl Group {
         Ok(LeaderClaim { term, voter_sets: self.inner.replica.voter_sets() })
     }
 
-    /// A follower may serve an entry that its leader has committed and not applied yet, so the
-    /// applied position alone is too low. Returns `None` if the core has stopped.
+    /// Waits until this leader has applied all that it has committed, because a follower may
+    /// already serve those entries. Returns `None` if the core has stopped.
     async fn await_committed(&self) -> Option<()> {
         let (reply, committed) = oneshot::channel::<Option<Index>>();
         let request = self.inner.raft.call(|raft| async move {

@@ -70,7 +70,7 @@ pub(crate) struct Inner {
     /// The budget of in-flight proposal bytes, shared by all groups.
     pub(crate) proposal_budget: ProposalBudget,
     pub(crate) inbox: parking_lot::Mutex<Inbox>,
-    /// Locked only while the inbox is.
+    /// Locked only while `inbox` is locked.
     pub(crate) gathering: parking_lot::Mutex<Gathering>,
     pub(crate) pacer: Arc<Pacer<Weak<Inner>>>,
     pub(crate) forced_pacing: Arc<ForcedPacing>,

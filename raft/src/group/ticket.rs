@@ -127,8 +127,8 @@ impl State {
 /// A proposal in the inbox of its group. Dropping it does not withdraw the proposal.
 pub struct Queued {
     pub(super) ticket: Arc<Ticket>,
-    /// A proposal of the round that was in flight when this one had to wait. In the ticket, it
-    /// would keep a chain of all earlier rounds alive.
+    /// A proposal of the round that was in flight when this one had to wait. It is not stored in
+    /// `Ticket`, where it would keep a chain of all earlier rounds alive.
     pub(super) ahead: Option<Arc<Ticket>>,
 }
 

@@ -10,7 +10,8 @@ use tokio::time::Instant;
 /// The payload of pipelined requests to one peer at which each group falls back to one request at a
 /// time. It keeps many full windows from overflowing the transport's queues.
 const PIPELINED_BYTES_MAX: usize = 8 << 20;
-/// The number of pipelined requests to one peer at which the same happens.
+/// The number of pipelined requests to one peer at which each group falls back to one request at a
+/// time.
 const PIPELINED_REQUESTS_MAX: usize = 512;
 /// The round trip is the minimum over the current and the previous period of this length.
 const ROUND_TRIP_PERIOD: Duration = Duration::from_secs(1);

@@ -34,7 +34,8 @@ macro_rules! calls {
                 $lateness(self)
             }
 
-            /// A refusal depends on the members, which an earlier attempt may find different.
+            /// Never, because a refusal depends on the group's members, and an earlier attempt may
+            /// have found other members.
             fn rules_out_earlier_attempts(&self, _error: &Error) -> bool {
                 false
             }
@@ -81,12 +82,14 @@ fn once<C: Call>(_: &C) -> Lateness<()> {
     Lateness::Once(())
 }
 
-/// Nobody else commits in a member's partitions, so its commit can be repeated after a failover.
+/// Lets a member's commit be repeated after a failover, because no other client commits in the
+/// member's partitions. Any other commit takes effect at most once.
 fn of_commit(commit: &Commit) -> Lateness<()> {
     if matches!(commit.by, Committer::Member { .. }) { ordered(commit) } else { once(commit) }
 }
 
-/// The ticket fences the delivery, but not the commit of the offsets at which the member starts.
+/// Orders the attempts only if the poll commits the offsets at which the member starts. The ticket
+/// fences a late delivery, but not that commit.
 fn of_end_poll(end: &EndPoll) -> Lateness<Result<u64, Denied>> {
     if end.advances.iter().any(|it| it.before.is_none()) { ordered(end) } else { harmless(end) }
 }

@@ -111,7 +111,8 @@ pub struct ConsumerGroups {
     cluster: Arc<Cluster>,
     acls: MemberAcls,
     read_starts: ReadStarts,
-    /// The monitor adds a round of samples every few seconds.
+    /// The lag trends of the groups that this node coordinates. The monitor adds a round of samples
+    /// every few seconds.
     pub(crate) trends: Mutex<Trends>,
     live: LiveConfig,
     /// The coordinators whose replicas are open on this node.

@@ -49,7 +49,7 @@ pub(crate) struct GetExpiringOffsets {
     used_by_ms: i64,
 }
 
-/// Its size is bounded by that of the coordinator's state.
+/// The reply to `GetExpiringOffsets`. Its size is bounded by that of the coordinator's state.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ExpiringOffsets(Vec<(GroupName, TopicPartition, u64)>);
 

@@ -215,10 +215,10 @@ impl Confirmation {
 /// The policy for a member's position that is below the log start offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Gaps {
-    /// It commits the log start offset and fails, so the group learns of the gap once. The offsets
-    /// are those below which the client has the records from an earlier member.
+    /// The poll commits the log start offset and fails, so the group learns of the gap once. The
+    /// map has the offsets below which the client already has the records from an earlier member.
     Report(BTreeMap<TopicPartition, u64>),
-    /// It continues at the log start offset, as the clients of the REST Proxy expect.
+    /// The poll continues at the log start offset, as the clients of the REST Proxy expect.
     Skip,
 }
 

@@ -27,11 +27,12 @@ const MESSAGE_LOSSES_MAX: usize = 5;
 /// The losses that a request accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Consent<'a> {
-    /// No unfinished work.
+    /// Accepts no loss of unfinished work.
     None,
-    /// The request has Kafka's semantics, and no way to accept more: all but jobs.
+    /// Accepts every loss except that of jobs. The request has Kafka's semantics, and no way to
+    /// accept more.
     AsInKafka,
-    /// Those of the dry run that returned this [`Impact::confirm`].
+    /// Accepts the losses of the dry run that returned this [`Impact::confirm`].
     Previewed(&'a str),
     All,
 }
@@ -77,8 +78,8 @@ impl Consent<'_> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Effect {
     Removal,
-    /// They are removed within [`RETENTION_HORIZON`](super::RETENTION_HORIZON) at the latest, or
-    /// depending on later writes.
+    /// The records are removed within [`RETENTION_HORIZON`](super::RETENTION_HORIZON), or at a time
+    /// that depends on later writes.
     Expiry {
         waits_for_readers: bool,
     },
@@ -146,8 +147,8 @@ pub(super) struct LogState {
 pub(super) struct QueueState {
     pub(super) name: String,
     pub(super) is_ordered: bool,
-    /// The first offset that it needs, and the number of its unfinished jobs. Dead jobs count
-    /// unless they have dead letters.
+    /// The first offset that the queue needs, and the number of its unfinished jobs. Dead jobs
+    /// count unless they have dead letters.
     pub(super) backlog: Option<(u64, u64)>,
     /// Whether `backlog` includes dead jobs.
     pub(super) has_dead: bool,
@@ -289,7 +290,7 @@ impl Effect {
             || (is_ordered && matches!(self, Self::KeysMove { .. }))
     }
 
-    /// Returns whether the queues that it concerns lose scheduled jobs.
+    /// Returns whether the queues that this effect concerns lose scheduled jobs.
     pub(super) const fn takes_scheduled_jobs(&self) -> bool {
         self.concerns_all_readers() || matches!(self, Self::QueueSkips(_))
     }
@@ -335,8 +336,8 @@ pub(super) fn impact(
     impact
 }
 
-/// Fails unless `consent` covers `impact`. A dry run accepts each loss whatever its count, because
-/// counts change all the time.
+/// Fails unless `consent` covers `impact`. The confirmation of a dry run accepts each loss that the
+/// dry run showed, whatever its count is now, because counts change all the time.
 pub(super) fn admit(impact: &Impact, consent: Consent<'_>) -> Result<(), Error> {
     let refuse = |message: String| {
         Err(Error::new(ErrorKind::PolicyViolation, message).with_cause(ErrorCause::LossNotAccepted))
@@ -383,7 +384,8 @@ fn mark(loss: &Loss) -> String {
     digest(&(loss.kind, &loss.reader))
 }
 
-/// Builds may hash differently. That refuses a confirmation, and never accepts a wrong one.
+/// Hashes a value for a confirmation. Another build may hash differently, which can only make it
+/// refuse a valid confirmation, not accept a wrong one.
 fn digest(value: &impl Hash) -> String {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);

@@ -37,8 +37,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// A lower retention endangers the records or offsets that it would remove within this time. A
-/// shorter horizon would miss a backlog that waits overnight, and without one all would count.
+/// Lowering a retention counts as destroying the records or offsets that it would remove within
+/// this time. A shorter horizon would miss a backlog that waits overnight, and without a horizon
+/// all records would count.
 const RETENTION_HORIZON: Duration = Duration::from_hours(24);
 /// The time for the lookups of all readers, and again for those of all partitions.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -92,8 +93,8 @@ impl Guard {
         Box::pin(self.assess(changes, Severity::Records, sees)).await
     }
 
-    /// Fails unless `consent` covers what `changes` would destroy. Returns the scheduled jobs
-    /// among that.
+    /// Fails unless `consent` covers what `changes` would destroy. Returns the scheduled jobs that
+    /// they would destroy.
     pub async fn admit(
         &self,
         changes: &[GuardedChange],

@@ -21,7 +21,8 @@ use uuid::Uuid;
 /// The longest stretch of offsets that is scanned for one key, so that a stream of only new records
 /// starts no index.
 const SCANNED_OFFSETS_MAX: u64 = 4096;
-/// How long a scan waits. Another stream may have started the watch behind an open transaction.
+/// How long a scan waits for records, because another stream may have started the watch behind an
+/// open transaction.
 const SCAN_WAIT: Duration = Duration::from_millis(200);
 
 /// The reader of one stream.

@@ -93,7 +93,8 @@ impl TopicQuery<'_> {
         Ok(pages)
     }
 
-    /// A partition whose leader has changed, or is not confirmed, gets another call of its own.
+    /// Sends the calls, and returns the page of each partition. A partition whose leader has
+    /// changed, or is not confirmed, gets another call of its own.
     async fn call_all(
         &self,
         mut calls: Vec<PlannedCall<'_>>,

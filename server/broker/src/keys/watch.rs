@@ -35,7 +35,7 @@ pub(super) struct Watches {
     topics: Mutex<HashMap<Uuid, Weak<TopicWatch>>>,
 }
 
-/// It lives as long as its subscriptions.
+/// The watch of one topic, which runs until its last subscription is dropped.
 struct TopicWatch {
     name: TopicName,
     state: Arc<Mutex<State>>,

@@ -520,8 +520,8 @@ async fn first_timestamp(group: &Group, offset: Offset) -> Option<i64> {
     Some(batches.first()?.max_timestamp()).filter(|timestamp| *timestamp >= 0)
 }
 
-/// Stores a replica's progress, and then makes it visible. `repairs` is their number at the start
-/// of the pass.
+/// Stores a replica's progress, and then makes it visible. `repairs` is the log's repair count at
+/// the start of the pass; this fails if the count has changed.
 async fn save_progress(
     replica: &CompactedReplica,
     repairs: u64,

@@ -31,8 +31,8 @@ struct ActiveSegment {
     retention: Retention,
     /// Whether all records of the earlier segments are trimmed.
     is_oldest: bool,
-    /// Whether all earlier segments are uploaded. So an unreachable location or an open transaction
-    /// causes no series of small segments.
+    /// Whether all earlier segments are uploaded. Sealing for an upload requires this, so that an
+    /// unreachable location or an open transaction does not cause a series of small segments.
     is_next_upload: bool,
     follows_recent_seal: bool,
 }

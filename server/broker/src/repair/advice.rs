@@ -17,7 +17,7 @@ pub(super) struct Context<'a> {
     /// The broker that has the finding.
     pub(super) node: u64,
     pub(super) leader: Option<NodeId>,
-    /// Whether `repair-after-ms` keeps replicas from copying entries.
+    /// Whether `repair-after-ms` is 0, which stops replicas from copying entries to heal.
     pub(super) is_healing_off: bool,
     /// The other replicas whose brokers do not respond.
     pub(super) down: &'a [NodeId],
@@ -181,7 +181,8 @@ impl Context<'_> {
         self.recover(&group, format!("any entries that broker {source} lacks"))
     }
 
-    /// Returns the command that gives up damaged entries, unless the tier stands in for all.
+    /// Returns the command that gives up the damaged entries, or `None` if the tier has all of
+    /// them.
     fn accept(&self, damage: &Damage, is_forced: bool) -> Consent {
         let at = match self.group() {
             RaftGroupName::Partition(at) => at,

@@ -62,9 +62,10 @@ pub(super) struct Facts {
 pub(super) enum Cut {
     #[default]
     Never,
-    /// Only a hole that no intact entry follows, because that may be the last copy of its records.
+    /// Only a hole that no intact entry follows, because such an entry may be the last copy of its
+    /// records.
     AtEnd,
-    /// Any hole, because a snapshot replaces commands.
+    /// Any hole. This suits a log of commands, which a snapshot can replace.
     Anywhere,
 }
 

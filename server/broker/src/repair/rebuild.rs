@@ -26,7 +26,8 @@ use tokio::time::{Instant, sleep};
 
 /// The interval between checks for damaged replicas.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The further pause after a request, for which the controller measures every log.
+/// The additional pause after a rebuild request, because each request makes the controller measure
+/// every log.
 const REQUEST_PAUSE: Duration = Duration::from_secs(4);
 
 /// Returns the replicas of a group once a move has replaced or removed `member`, if one can.

@@ -50,8 +50,9 @@ pub(super) fn is_same_entry(own: &Outline, other: &Outline, position: Position) 
     position.index < common_end(own, other) && term == Some(position.term)
 }
 
-/// Returns whether an entry leaves the end of the log at its offset. A replica with a longer log
-/// spreads the offsets of a discard over more stand-ins, of which a part may not.
+/// Returns whether a copied entry keeps the log's end offset, given the hole `end` at the end of
+/// the log. A replica with a longer log spreads the offsets of a discard over more stand-ins, so
+/// copying only some of them could change the end offset.
 pub(super) fn fits_end(end: &Hole, header: &Header) -> bool {
     let is_last = header.position.index.next() == end.entries.end;
     header.next_offset() == end.offsets.end || (!is_last && header.next_offset() < end.offsets.end)

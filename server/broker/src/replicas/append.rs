@@ -43,7 +43,8 @@ use uuid::Uuid;
 /// The maximum number of records in a request. Each needs bookkeeping memory, in addition to its
 /// bytes, until the response is sent.
 const RECORDS_MAX: usize = 1_000_000;
-/// The part of the node's memory for requests that allows one more record in each of them.
+/// Limits the records in one request to the node's memory for incoming requests divided by this
+/// many bytes.
 const INCOMING_BYTES_PER_RECORD: usize = 256;
 
 /// The acknowledgement level, precondition and deadline of an append.
@@ -230,8 +231,8 @@ impl<'a> Append<'a> {
         }
     }
 
-    /// Returns whether an earlier attempt may have stored the records under other settings. Only
-    /// the leaders, who know that, then check them.
+    /// Returns whether an earlier attempt may have stored the records under other topic settings.
+    /// Only the partition leaders know whether it did, so only they check such records.
     fn is_retry(&self) -> bool {
         self.keyed.as_ref().is_some_and(|request| request.is_retry)
     }

@@ -39,7 +39,7 @@ impl Call for AppendBatch {
     type Reply = Produced;
     const KIND: u8 = 2;
 
-    /// The producer table recognizes a late batch.
+    /// A late attempt is harmless, because the producer table recognizes its batch.
     fn lateness(&self) -> Lateness<Self::Reply> {
         Lateness::Harmless
     }

@@ -51,9 +51,9 @@ pub(crate) struct CopyTransactions(pub(crate) CopyBatches);
 /// Ends the unfinished transactions of a copy.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub enum EndCopied {
-    /// Shows the records of those that began below this offset.
+    /// Commits the transactions that began below this offset.
     CommitBelow(u64),
-    /// Hides their records, after which the copy cannot continue.
+    /// Aborts the transactions, after which the copy cannot continue.
     Abort,
 }
 
@@ -66,7 +66,7 @@ impl Call for CopyTransactions {
     type Reply = LogEnds;
     const KIND: u8 = 121;
 
-    /// The batches name their offsets.
+    /// A late attempt is harmless, because the batches specify their offsets.
     fn lateness(&self) -> Lateness<Self::Reply> {
         Lateness::Harmless
     }

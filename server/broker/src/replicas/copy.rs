@@ -52,7 +52,7 @@ impl Call for CopyBatches {
     type Reply = LogEnds;
     const KIND: u8 = 7;
 
-    /// The batches name their offsets.
+    /// A late attempt is harmless, because the batches specify their offsets.
     fn lateness(&self) -> Lateness<Self::Reply> {
         Lateness::Harmless
     }

@@ -44,9 +44,9 @@ const REPORT_DELAY: Duration = Duration::from_secs(3);
 /// Determines how early a write is rejected for lack of space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Priority {
-    /// A low disk rejects it if its topic is a runaway.
+    /// A low disk rejects the write if its topic is a runaway.
     Normal,
-    /// Only a full disk rejects it.
+    /// Only a full disk rejects the write.
     High,
 }
 

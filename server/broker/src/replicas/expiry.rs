@@ -66,9 +66,9 @@ impl Serve<GetExpiryEnd> for Replicas {
     }
 }
 
-/// Returns the end of the newest segment that has records beyond the last `limit` bytes of a log.
-/// Only the segment's boundary keeps those, and later writes or a shorter segment remove that
-/// protection. Each segment is its end offset and its size.
+/// Returns the end of the newest segment that has records older than the last `limit` bytes of a
+/// log. Those records survive only because retention removes whole segments, so later writes or a
+/// smaller segment size can remove them. Each item of `segments` is an end offset and a size.
 fn excess_end(segments: impl DoubleEndedIterator<Item = (u64, u64)>, limit: u64) -> u64 {
     let mut total = 0;
     let excess = segments.rev().find(|(_, bytes)| {

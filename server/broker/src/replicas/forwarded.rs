@@ -16,8 +16,8 @@ use tokio::time::Instant;
 #[derive(Clone, Copy)]
 pub(super) enum Share {
     InTurn(usize),
-    /// Other reads are waiting. Only a small reply may overtake them, as that of a live consumer
-    /// is.
+    /// Other reads are waiting for memory. Only a small reply, such as that to a live consumer, may
+    /// overtake them.
     Overtaking,
 }
 

@@ -43,10 +43,10 @@ pub(crate) enum Confirmation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Purpose {
     Read,
-    /// It chooses the partition for a write; see [`PartitionKeys::locate`].
+    /// The result chooses the partition for a write; see [`PartitionKeys::locate`].
     Write,
-    /// It saves a search from scanning. It starts no index, because building one costs as much as
-    /// the scan, and slows the topic's writers for a week.
+    /// The result saves a search from scanning. The query starts no index, because building one
+    /// costs as much as the scan, and maintaining it slows the topic's writers for a week.
     Search,
 }
 

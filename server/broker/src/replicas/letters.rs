@@ -58,7 +58,8 @@ impl Message for AppendLetter {
     }
 }
 
-/// One step of many dead letters in one partition. After an error, any of them may have taken it.
+/// One step, the claim or the append, for many dead letters in one partition. After an error, the
+/// step may have taken effect for any of the letters.
 #[derive(Debug, Clone)]
 pub(crate) enum BulkLetters {
     /// Reserves their keys, of which the partition is the home.
@@ -85,7 +86,8 @@ impl Call for BulkLetters {
         RetrySafety::Idempotent
     }
 
-    /// Each step has the protection of its call for a single letter.
+    /// Each step is protected against a late attempt in the same way as the call for a single
+    /// letter.
     fn lateness(&self) -> Lateness<()> {
         match self {
             Self::Claim(_) => Lateness::Harmless,
@@ -175,8 +177,8 @@ impl Replicas {
     /// step and partition. Returns the indexes of those that are known to be stored: all or none of
     /// a partition's. It needs [`protocol::levels::BULK_LETTERS_LEVEL`].
     ///
-    /// It appends nothing unless all claims succeed. One fails if the topic has grown since an
-    /// earlier attempt, which only [`Self::append_letter`] resumes.
+    /// Appends nothing unless all claims succeed. A claim fails if the topic has gained partitions
+    /// since an earlier attempt, and only [`Self::append_letter`] can resume that attempt.
     pub(crate) async fn append_letters(
         &self,
         topic: &TopicName,

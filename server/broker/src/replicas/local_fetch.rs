@@ -221,8 +221,8 @@ impl LocalFetch<'_> {
         plan
     }
 
-    /// Reads as many of the planned batches into `results` as there is memory for. If its turn does
-    /// not come, the client gets only the offsets, and fetches again.
+    /// Reads as many of the planned batches into `results` as there is memory for. If the fetch
+    /// gets no memory in time, the client receives only the offsets, and fetches again.
     async fn execute(
         &self,
         mut planned: Vec<(usize, PlannedRead)>,
@@ -274,8 +274,8 @@ impl LocalFetch<'_> {
         Ok(LocalFetched { results, backlogs, memory: Some(reservation) })
     }
 
-    /// Returns the offsets of a partition that this node leads, or the loss of its quorum. Returns
-    /// `None` if it takes a read to judge the requested offset.
+    /// Returns the offsets of a partition that this node leads, or the error if it has lost its
+    /// quorum. Returns `None` if only a read can determine whether the requested offset is valid.
     async fn leader_ends(&self, read: &LocalRead) -> Option<ReadResult> {
         let router = &self.replicas.router;
         let group = router.node().group(read.at.target().group)?;
@@ -322,9 +322,9 @@ impl LocalFetch<'_> {
     }
 }
 
-/// Shortens the results that exceed their own limit or the rest of `bytes_max`. Only the first one
-/// with batches may, so that its reader advances. A plan cannot ensure that, because it knows only
-/// the total size of small batches and their neighbours.
+/// Shortens the results that exceed their own limit or the rest of `bytes_max`. Only the first
+/// result with batches may exceed them, so that its reader advances. A plan cannot enforce the
+/// limits, because it knows only the total size of small batches and their neighbours.
 fn drop_oversized(
     fetched: &mut LocalFetched,
     limits: impl Iterator<Item = usize>,

@@ -112,8 +112,9 @@ impl Replicas {
         reads
     }
 
-    /// Waits up to `wait` until a fetch of one leader may find something. Returns each fetch with
-    /// its empty read, unless it is one of those.
+    /// Waits up to `wait` until one of the fetches in `group`, which share a leader, may find
+    /// records. Returns each fetch with an empty read, or with `None` if the fetch may find
+    /// records.
     pub(crate) async fn await_readable(
         &self,
         group: Vec<SharedFetch>,

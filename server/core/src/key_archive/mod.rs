@@ -90,7 +90,7 @@ struct State<K> {
 struct Lookup<K> {
     /// The runs that were read.
     runs: Vec<u64>,
-    /// Their keys with the id, newest first.
+    /// The keys in those runs that have the requested id, newest first.
     keys: Vec<K>,
 }
 

@@ -12,7 +12,7 @@ use std::ops::Range;
 /// A change to an archive. Logs store the variant index, so new variants must be added at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ArchiveCommand<K> {
-    /// Adds a run. This entry is its storage.
+    /// Adds a run, whose keys are stored in the log entry of this command.
     Add { expires_at_ms: i64, keys: Vec<K> },
     /// Stores a run again, so that its earlier entry can be purged.
     Move { number: u64, keys: Vec<K> },

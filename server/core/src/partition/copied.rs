@@ -9,9 +9,10 @@ use protocol::api::{CopyCut, TransactionSpan, TransactionSpans};
 use protocol::batch::Decision;
 use serde::{Deserialize, Serialize};
 
-/// The sequence number of a copied batch. The batches of producers have none that is negative.
+/// The sequence number of a copied batch. A producer's batch never has a negative one.
 pub const COPIED_SEQUENCE: i32 = -1;
-/// The sequence number of a copied abort marker, which is no cut. All other markers have -1.
+/// The sequence number of an abort marker that is copied from the source, and so does not cut the
+/// copy off. All other markers have -1.
 pub const COPIED_ABORT_SEQUENCE: i32 = 0;
 
 /// The replicated state of the copied transactions, which is also its checkpoint format.

@@ -408,8 +408,8 @@ impl Counter<'_> {
         Ok(rank)
     }
 
-    /// Counts the records of a range. A batch is read and verified whole for its header, so those
-    /// that the log knows to be plain count by their offsets.
+    /// Counts the records of a range. Reading a header reads and verifies its whole batch, so
+    /// batches that the log knows to be plain are counted by their offsets instead.
     fn scan(&mut self, range: Range<u64>) -> io::Result<u64> {
         let plain_from = self.log.plain_from().get().max(range.start).min(range.end);
         let mut records = range.end - plain_from;

@@ -97,7 +97,8 @@ impl ReadView {
     /// The view of a backup or a mirror, which must know where each committed transaction ends.
     pub const COPIED: Self = Self { has_markers: true, ..Self::COMMITTED };
 
-    /// The same up to the high watermark. [`Partition::hide_aborted`] completes it.
+    /// The view `COPIED`, but up to the high watermark. The caller then removes the aborted batches
+    /// with [`Partition::hide_aborted`].
     pub const UNDECIDED: Self = Self { isolation: Isolation::Uncommitted, ..Self::COPIED };
 
     pub const fn filtered(isolation: Isolation) -> Self {

@@ -163,7 +163,8 @@ impl PartitionKeys {
         self.partition.group.watermark().log_start.get()
     }
 
-    /// Returns whether the index has reached the high watermark that the log had before.
+    /// Adds batches to the index, and tidies its runs. Returns whether the index has reached the
+    /// high watermark as of the start of the call.
     async fn advance(&self, index: &Arc<KeyIndex>) -> Result<bool, KeyError> {
         let end = self.partition.group.watermark().high_watermark.get();
         for _ in 0..TURN_STEPS {

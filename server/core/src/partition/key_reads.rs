@@ -18,7 +18,7 @@ use std::sync::Arc;
 use storage::planted;
 use tokio::time::{Instant, timeout_at};
 
-/// The least number of offsets that are taken from the index once one has proved to be stale.
+/// The minimum number of offsets that are taken from the index after an entry has proved stale.
 const RETRY_CANDIDATES_MIN: usize = 256;
 
 /// A read of a key's records in one partition.
@@ -100,8 +100,9 @@ impl PartitionKeys {
         Ok(self.partition.group.claim(deadline).await?)
     }
 
-    /// Runs a query on the leader. Until `deadline`, it waits for the index, and for a transaction
-    /// that has the first record, if it `waits_for` its producer.
+    /// Runs a query on the leader, and waits for the index until `deadline`. If the first record is
+    /// in an open transaction, also waits for that to end, provided that `waits_for` accepts its
+    /// producer.
     pub async fn query(
         &self,
         query: &KeyQuery,

@@ -11,7 +11,7 @@
 //! - The compaction goal never moves backwards, and tombstones are removed only from the compacted
 //!   part of the log.
 //!
-//! Besides the limits of the producer table, three constants decide how an entry is applied.
+//! Besides the limits of the producer table, four constants decide how an entry is applied.
 //! Replicas with different values would diverge, so **a change needs a new feature level**:
 //!
 //! | constant | decides |
@@ -241,7 +241,8 @@ impl Machine for PartitionMachine {
         Ok(())
     }
 
-    /// A queue counts the records that a trim has taken from it before it moves past them.
+    /// Keeps the trimmed records that a queue has not read, because the queue counts them before it
+    /// moves past them.
     fn retained_from(&self) -> Option<Offset> {
         self.state.queues.first_unread().map(Offset::new)
     }

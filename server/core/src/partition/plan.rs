@@ -183,8 +183,8 @@ impl PlannedRead {
     }
 }
 
-/// Spends the task's budget for a cached read. That comes first, so that concurrent reads of one
-/// task do not all run in one poll.
+/// Spends the task's cooperative budget for a cached read. Call it before the read, so that the
+/// concurrent reads of one task do not all run in one poll.
 pub(super) async fn spend_budget(bytes: usize) {
     for _ in 0..=bytes / BYTES_PER_BUDGET_UNIT {
         consume_budget().await;

@@ -60,8 +60,9 @@ fn last_append_ms(log: &Log, offset: u64) -> Option<i64> {
     packs.chain(segments).find(|(end, _)| end.get() > offset)?.1
 }
 
-/// A record is at least as old as the last append to its segment, whatever its producer claims.
-/// There is no such bound in the other direction, because a new replica appends old records.
+/// Returns the earlier of the two times. A record is at least as old as the last append to its
+/// segment, whatever its producer claims. There is no such bound in the other direction, because a
+/// new replica appends old records.
 fn plausible_time(timestamp: Option<i64>, appended_by_ms: Option<i64>) -> Option<i64> {
     // Clients send -1 or 0 for a record without a timestamp.
     timestamp.filter(|ms| *ms > 0).into_iter().chain(appended_by_ms).min()

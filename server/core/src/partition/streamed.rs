@@ -38,7 +38,7 @@ pub enum StreamError {
 }
 
 impl PlannedRead {
-    /// Returns the read as a stream, if that pays and its size is within `bytes_max`.
+    /// Returns the read as a stream, if it is large enough to benefit and is within `bytes_max`.
     pub(super) fn to_streamed(&self, bytes_max: usize) -> Option<StreamedRead> {
         let Self { partition, offsets, isolation, size, .. } = self;
         let rest = size.exact().filter(|exact| exact.from == offsets.start)?;

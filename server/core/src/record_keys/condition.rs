@@ -27,10 +27,10 @@ pub struct KeyVersion {
 /// The precondition of a conditional write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expected {
-    /// It has no record, or its newest one is a tombstone.
+    /// The key has no record, or its newest record is a tombstone.
     Absent,
     Present,
-    /// This is its newest record, which may be a tombstone.
+    /// The key's newest record, which may be a tombstone, has this version.
     Version(KeyVersion),
 }
 
@@ -105,7 +105,8 @@ impl Expected {
         }
     }
 
-    /// `newest` is the version of the key's newest record, and whether that is a tombstone.
+    /// Returns whether the precondition holds. `newest` is the version of the key's newest record,
+    /// and whether that record is a tombstone.
     pub fn holds(self, newest: Option<(KeyVersion, bool)>) -> bool {
         let has_value = newest.is_some_and(|(_, is_tombstone)| !is_tombstone);
         match self {

@@ -30,7 +30,7 @@ const REBUILD_ENTRIES_MIN: usize = 100_000;
 
 pub(crate) struct KeyIndex {
     dir: PathBuf,
-    /// It is random, so that no writer can choose keys that collide.
+    /// The seed of the hashes. It is random, so that no writer can choose keys that collide.
     seed: u64,
     budget: Arc<IndexBudget>,
     parts: Mutex<Parts>,
@@ -111,7 +111,7 @@ impl KeyIndex {
             || batches.iter().any(|batch| batch.compression() != Compression::None)
     }
 
-    /// Adds the next batches of the log. The caller holds the turn.
+    /// Adds the next batches of the log. The caller holds the lock `turn`.
     pub(crate) fn add(&self, batches: &[RecordBatch], may_write: bool) -> io::Result<()> {
         let mut entries = Vec::new();
         let from = self.offsets().end.cast_signed();
@@ -168,7 +168,7 @@ impl KeyIndex {
         Ok(())
     }
 
-    /// Passes offsets that were trimmed before they were added. The caller holds the turn.
+    /// Skips offsets that were trimmed before they were added. The caller holds the lock `turn`.
     pub(crate) fn skip_to(&self, log_start: u64) {
         let offsets = &mut self.parts.lock().recent_offsets;
         offsets.end = offsets.end.max(log_start);

@@ -8,7 +8,8 @@ use super::run::Entry;
 use super::select::Order;
 use std::ops::Range;
 
-/// A part is merged with all later ones once these have this many times its entries.
+/// A chunk or a run is merged with all later ones once they together have this many times as many
+/// entries.
 const MERGE_RATIO: usize = 3;
 
 #[derive(Default)]
@@ -22,7 +23,7 @@ impl Recent {
         self.len
     }
 
-    /// Adds sorted entries, whose offsets follow all that it has.
+    /// Adds sorted entries, whose offsets follow those of all existing entries.
     pub(super) fn push(&mut self, sorted: Vec<Entry>) {
         if sorted.is_empty() {
             return;

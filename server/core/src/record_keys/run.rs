@@ -33,7 +33,7 @@ const FOOTER_BYTES_MAX: usize = 1 << 20;
 /// Whether a read may wait for the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
-    /// It fails with `WouldBlock` instead.
+    /// The read fails with `WouldBlock` instead of waiting.
     Cached,
     Blocking,
 }

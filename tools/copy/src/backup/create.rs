@@ -39,7 +39,8 @@ const PREVIOUS_SNAPSHOTS_MAX: usize = 16;
 /// How long a backup tries to take a moment that covers all its partitions.
 const MOMENT_TIMEOUT: Duration = Duration::from_secs(10);
 const MOMENT_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// The maximum number of moments that a backup tries, if compaction passes them.
+/// The maximum number of passes of a backup. Another pass starts, with a new moment, if compaction
+/// has overtaken the moment of the previous one.
 const PASSES_MAX: usize = 3;
 
 /// What a backup contains, and how it treats earlier ones.
@@ -315,8 +316,8 @@ impl<'a> Backup<'a> {
         Ok(backup)
     }
 
-    /// Records a topic without its records, but with the offsets below which the output lies that
-    /// transactions have committed with the saved group offsets.
+    /// Adds a tiered topic without its records. Each partition gets the offset below which it has
+    /// all output that transactions committed together with the saved group offsets.
     async fn add_tiered_topic(
         &mut self,
         cluster: &RemoteCluster,
@@ -352,8 +353,8 @@ impl<'a> Backup<'a> {
         self.snapshot.topics.insert(topic.name.to_string(), saved);
     }
 
-    /// Reports what the user may not describe. Only a backup of the whole cluster is incomplete
-    /// without it.
+    /// Reports the topics, groups and queues that the user may not describe. They make a backup of
+    /// the whole cluster incomplete, and only cause a warning with `--topics`.
     fn report_hidden(
         &mut self,
         inventory: &Inventory,

@@ -29,12 +29,12 @@ pub(super) struct Position {
     offset: u64,
     /// The end of the partition before the restore.
     end: u64,
-    /// Whether a restore or a mirror has set it.
+    /// Whether a restore or a mirror has set this position.
     is_restored: bool,
 }
 
 impl Position {
-    /// Returns whether it may have been moved back to read records again.
+    /// Returns whether this position may have been moved back to read records again.
     fn may_be_rewound(self) -> bool {
         self.offset < self.end && !self.is_restored
     }
@@ -56,7 +56,8 @@ pub(super) struct Baseline {
     ends: BTreeMap<String, Vec<u64>>,
     /// The offsets that a restore of the target's records has given to groups.
     groups: BTreeSet<Row>,
-    /// The same for queues, if that backup has only their start offsets.
+    /// The offsets that such a restore has given to queues, if its backup has only their start
+    /// offsets.
     queues: BTreeSet<Row>,
     completed: Completed,
 }

@@ -31,7 +31,7 @@ use std::collections::BTreeMap;
 /// The maximum number of partitions that get warnings of their own.
 const LISTED_MAX: usize = 20;
 
-/// What follows from the ends of a restore.
+/// The consequences of the offsets at which a restore ends its partitions.
 #[derive(Debug, Default)]
 pub(super) struct Ends {
     /// The warnings for the plan.
@@ -62,7 +62,8 @@ pub struct StoredEnd {
     pub end_offset: u64,
     /// The offsets in between whose records are lost.
     pub gaps: Vec<Gap>,
-    /// False if its manifest is missing, or records that no operator has discarded.
+    /// False if the partition's manifest is missing, or if records are missing that no operator has
+    /// discarded.
     pub is_complete: bool,
     /// The offset below which no transaction is left out.
     #[serde(skip)]
@@ -241,8 +242,8 @@ pub(super) async fn choose(
     Ok(ends)
 }
 
-/// Returns those of `aborts` whose partitions the restore writes to, or in which an interrupted one
-/// has left transactions unfinished. It aborts nothing in the others.
+/// Returns the warnings in `aborts` for the partitions that the restore writes to, or in which an
+/// interrupted restore has left transactions unfinished. The restore aborts nothing elsewhere.
 pub(super) fn abort_warnings(
     mut aborts: BTreeMap<String, String>,
     topics: &[(TopicPlan, Vec<SavedLog<'_>>)],

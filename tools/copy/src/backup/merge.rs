@@ -13,10 +13,10 @@ use sha2::{Digest, Sha256};
 
 /// The number of files from which a run is merged.
 const RUN_FILES_MIN: usize = 8;
-/// How many times larger than a run the file before it may be to join it.
+/// A file joins the run that follows it only if it is at most this many times the run's size.
 const SIZE_RATIO_MAX: u64 = 2;
 
-/// Returns the position of the first of the last `files` that are due to become one file of at most
+/// Returns the index from which the trailing `files` are due to be merged into one file of at most
 /// `bytes_max`.
 pub(super) fn due_run(files: &[SavedFile], bytes_max: u64) -> Option<usize> {
     let mut total = 0;

@@ -26,7 +26,8 @@ pub async fn locate(storage: Storage, reporter: &dyn Reporter) -> Result<Storage
     })
 }
 
-/// Returns `None` if access is denied, because a policy may cover only one form of the prefix.
+/// Returns whether a location has backups, or `None` if access is denied. A denial is no error,
+/// because a policy may cover only one form of the prefix.
 async fn has_backups(storage: &Storage) -> Result<Option<bool>, Error> {
     match storage.list(SNAPSHOTS_DIR).await {
         Err(error) if error.kind == ErrorKind::Denied => Ok(None),

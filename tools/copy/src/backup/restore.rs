@@ -281,8 +281,8 @@ impl<'a> Restore<'a> {
         }))
     }
 
-    /// Returns the moment to go back to, if `ends` split a transaction or part it from its group
-    /// offsets. Fails if they split one, and there is no such moment.
+    /// Returns the moment to go back to, if `ends` split a transaction or separate it from its
+    /// group offsets. Fails if a transaction is split and there is no such moment.
     async fn earlier_moment(
         &self,
         storage: &Storage,

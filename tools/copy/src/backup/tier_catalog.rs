@@ -182,8 +182,9 @@ impl StoredTopic {
     }
 }
 
-/// Returns the histories of a topic. A partition with fewer histories than others takes part with
-/// its current one. One that the metadata has lost is part of the earlier histories only.
+/// Returns the histories of a topic. A partition with fewer histories than the others contributes
+/// its current history in their place. A partition that the metadata has lost belongs only to the
+/// earlier histories.
 fn histories_of(id: Uuid, partitions: &BTreeMap<u32, PartitionHistories>) -> Vec<StoredTopic> {
     let history = |depth: usize| {
         let chosen = partitions.iter().filter_map(|(number, histories)| {

@@ -60,7 +60,8 @@ impl Trimmed {
         format!("! {}; {}", self.problem(), self.remedy())
     }
 
-    /// Judges a restore that names the original topic. It must put some records back.
+    /// Judges a restore that names the original topic. Such a restore fails unless it can append
+    /// some records.
     pub(super) fn verdict(&self) -> Verdict<Error> {
         if !self.is_only_difference {
             return Verdict::Safe;

@@ -406,7 +406,7 @@ async fn newest_complete(
     })
 }
 
-/// Returns the way past the unreadable backup `name`. `subset` is the newest complete backup after
+/// Returns the hint for the unreadable backup `name`. `subset` is the newest complete backup after
 /// it, which was created with `--topics`.
 fn unreadable_hint(
     storage: &Storage,

@@ -320,7 +320,7 @@ impl<'a> BackupWriter<'a> {
         })
     }
 
-    /// Returns whether a file is stored with its checksum. One that cannot be read is not.
+    /// Returns whether a file is stored and matches its checksum. An unreadable file is not intact.
     async fn is_intact(&self, job: &PartitionSaveJob<'_>, file: &SavedFile) -> bool {
         let path = file.path(&job.directory);
         if !file.is_listed(self.existing, &path) {
@@ -434,8 +434,8 @@ impl Reader<'_> {
         Ok(next < self.end)
     }
 
-    /// Continues up to the moment, if an open transaction has stopped the reader before it. Returns
-    /// whether it has.
+    /// Makes the reader continue up to the moment, if an open transaction has stopped it earlier.
+    /// Returns whether the reader continues.
     fn pass_open_transaction(&mut self) -> bool {
         let from = self.state.next;
         let is_stopped = self.job.moment.is_some() && from < self.target_end;

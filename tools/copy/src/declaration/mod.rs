@@ -110,7 +110,8 @@ impl Declaration {
         Ok(hidden.map(describe).collect())
     }
 
-    /// Omits the replication factors that nobody chose, because applying one would choose it.
+    /// Omits the replication factors that were not set explicitly, because applying the declaration
+    /// would make them explicit.
     pub async fn without_unchosen_factors(
         self,
         client: &Client,

@@ -11,7 +11,7 @@ use std::ops::Range;
 
 /// The bytes that precede a batch's length-prefixed part: its base offset and its length.
 const FRAME_BYTES: usize = 12;
-/// Every message format has its version here.
+/// The position of the magic byte, which holds the format version in every message format.
 const MAGIC_POSITION: usize = 16;
 const CRC_FIELD: Range<usize> = 17..21;
 /// The attribute with which Kafka's cleaner marks a base timestamp that is also a deadline for

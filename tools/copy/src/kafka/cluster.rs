@@ -16,7 +16,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-/// Version 4 can forbid the creation of a topic that the request names.
+/// The supported `Metadata` versions. Version 4 is the first that can forbid the creation of a
+/// topic that the request names.
 pub(super) const METADATA_VERSIONS: RangeInclusive<i16> = 4..=12;
 
 /// A connection to a cluster that speaks the Kafka protocol.

@@ -21,9 +21,9 @@ pub(super) const DENIED_HINT: &str =
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GroupKind {
     Classic,
-    /// KIP-848.
+    /// The consumer group protocol (KIP-848).
     Consumer,
-    /// KIP-932.
+    /// The share group protocol (KIP-932).
     Share,
     /// Any other, such as the streams groups of KIP-1071.
     Unsupported,
@@ -42,9 +42,9 @@ pub(crate) struct Group {
 /// The policy for partitions that have a pending transactional offset commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PendingCommits {
-    /// It returns the offset from before the transaction.
+    /// The read returns the offset from before the transaction.
     Ignore,
-    /// It returns no offset, and lists the group in [`GroupOffsets::pending`].
+    /// The read returns no offset, and lists the group in [`GroupOffsets::pending`].
     Report,
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-/// Version 2 has the isolation level.
+/// The supported `ListOffsets` versions. Version 2 is the first with an isolation level.
 const LIST_OFFSETS_VERSIONS: RangeInclusive<i16> = 2..=6;
 /// How long the settings of a topic are used before they are read again.
 const SETTINGS_TTL: Duration = Duration::from_secs(5);

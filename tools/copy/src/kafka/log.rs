@@ -23,7 +23,8 @@ use std::time::Duration;
 use tokio::time::sleep;
 use uuid::Uuid;
 
-/// Version 5 reports the log start offset.
+/// The `Fetch` versions that identify a topic by name. Version 5 is the first that reports the log
+/// start offset.
 const FETCH_BY_NAME: RangeInclusive<i16> = 5..=12;
 const FETCH_BY_ID: RangeInclusive<i16> = 13..=13;
 /// The maximum size of a page, unless its first batch is larger.

@@ -84,7 +84,7 @@ impl Cutover<'_> {
         copies.map(drop)
     }
 
-    /// Tells what the promotion leaves behind.
+    /// Warns about the topics that the promotion leaves behind.
     async fn warn_about_selection(&self) -> Result<(), Error> {
         let views = status(self.target.client(), None).await?;
         let copies: BTreeSet<&str> = views.iter().map(|view| view.topic.as_str()).collect();
@@ -134,8 +134,8 @@ impl Cutover<'_> {
         Ok(())
     }
 
-    /// Kafka does not export which records after a start offset are finished, so a queue would
-    /// deliver them again.
+    /// Fails if a share group may have finished records after its start offsets, unless the user
+    /// accepts that. Kafka does not export which ones, so a queue would deliver them again.
     fn check_share_groups(&self, source: &Snapshot) -> Result<(), Error> {
         let mut failures = Vec::new();
         for (group, count) in &source.finished_ahead {

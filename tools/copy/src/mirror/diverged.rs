@@ -37,7 +37,8 @@ pub enum LaterOffsets {
 
 type Rows = BTreeMap<GroupPartitionKey, CommittedPosition>;
 
-/// For each offset of the target that is ahead of the source, the source's, if it has one.
+/// The offsets in which the target is ahead of the source, each with the source's offset if there
+/// is one.
 pub(super) type Ahead = BTreeMap<GroupPartitionKey, Option<CommittedPosition>>;
 
 /// The copies of the topics that a source still has, by the id of the copy: the name, and the id in

@@ -41,8 +41,8 @@ const SOURCE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const OFFSET_SYNC_INTERVAL: Duration = Duration::from_millis(500);
 /// The number of attempts to take a moment, after which its failure is reported.
 const MOMENT_ATTEMPTS_MAX: u32 = 3;
-/// The factor by which both are longer for Kafka, where a round takes requests to every broker or
-/// for every group.
+/// The factor by which `SOURCE_POLL_INTERVAL` and `OFFSET_SYNC_INTERVAL` are longer for Kafka,
+/// where a round takes requests to every broker or for every group.
 const KAFKA_INTERVAL_FACTOR: u32 = 4;
 /// The minimum delay between syncs of queues.
 const QUEUE_SYNC_INTERVAL: Duration = Duration::from_secs(2);

@@ -21,7 +21,8 @@ pub(super) struct Rounds {
 }
 
 impl Rounds {
-    /// Holds back all commit markers that are not copied yet, or none.
+    /// Holds back all commit markers that are not copied yet if `holds` is set, and releases all
+    /// otherwise.
     pub(super) fn hold_markers(&self, holds: bool) {
         self.released.send_if_modified(|released| {
             let is_changed = released.is_some() != holds;

@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep};
 
 /// How long a round waits for the copies to catch up, before it asks the source what they lack.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
-/// The interval at which it checks whether they have.
+/// The interval at which a round checks whether the copies have caught up.
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long offsets may wait for their output before the mirror warns about it.
 const WARN_AFTER: Duration = Duration::from_secs(5);

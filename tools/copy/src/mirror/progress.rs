@@ -246,8 +246,8 @@ impl TopicProgress {
         }
     }
 
-    /// Returns the offsets that the copy lacks in each partition that lags. It does not lack those
-    /// that it has behind an unfinished transaction, because a forced promotion keeps them.
+    /// Returns the offsets that the copy lacks in each partition that lags. Records that the copy
+    /// has behind an unfinished transaction do not count, because a forced promotion keeps them.
     pub(super) fn lagging(&self) -> impl Iterator<Item = (u32, Range<u64>)> {
         let ends = self.log_ends.iter().copied().chain(std::iter::repeat(0));
         let lacking = self

@@ -342,7 +342,7 @@ fn describe_offsets_age(seconds: f64) -> String {
     )
 }
 
-/// Tells what a promotion without checks does to transactions.
+/// Warns about the effect on transactions of a promotion without checks.
 async fn warn_about_transactions(
     target: &RemoteCluster,
     views: &[MirrorView],
@@ -396,7 +396,7 @@ async fn check_groups(
     }
 }
 
-/// Tells how many jobs may run again after the promotion.
+/// Warns about the number of jobs that may run again after the promotion.
 async fn warn_about_queues(
     target: &RemoteCluster,
     views: &[MirrorView],

@@ -76,7 +76,8 @@ pub(super) async fn plan_share_groups(
     planner.plan(groups, target).await
 }
 
-/// After a failover of one of its topics, a queue no longer follows an Ottla source.
+/// Plans the queues of an Ottla source. A queue no longer follows the source once one of its topics
+/// has failed over.
 async fn plan_from_ottla(
     mirror: &Mirror<'_>,
     mut source: ClusterQueues,

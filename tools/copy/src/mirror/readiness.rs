@@ -19,8 +19,8 @@ use server_core::registry;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// With a shorter `delete.retention.ms`, a copy has to search for deleted keys so often that it is
-/// noticeably slower.
+/// The `delete.retention.ms` below which the dry run warns. A copy then has to search for deleted
+/// keys so often that it is noticeably slower.
 const TOMBSTONES_KEPT_MIN: Duration = Duration::from_hours(1);
 
 /// The disk space that a migration still needs in the target, for all replicas.
@@ -147,7 +147,8 @@ impl Readiness {
         Ok(())
     }
 
-    /// Tells what `--include` leaves behind. The migration does not need what cannot be read here.
+    /// Lists the ACLs, quotas and users that will not be copied. Read errors are ignored, because
+    /// the migration does not need these entries.
     async fn check_access(&mut self, mirror: &Mirror<'_>, kafka: &KafkaCluster) {
         for (kind, noun) in [(ClusterStateKind::Acls, "ACL"), (ClusterStateKind::Quotas, "quota")] {
             if !mirror.options.include.contains(&kind)

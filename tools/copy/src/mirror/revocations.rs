@@ -1,5 +1,6 @@
-//! The last step of a move from Kafka locks the producers of the promoted topics out of Kafka. They
-//! write to the target by then, so those changes of the ACLs must not follow them there.
+//! Keeps the ACL changes that lock producers out of Kafka from being mirrored. The last step of a
+//! move from Kafka makes these changes for the promoted topics, whose producers write to the target
+//! by then.
 
 use crate::acl::format_acl;
 use crate::transfer::plan::is_promoted;
@@ -7,8 +8,8 @@ use client::AccessRule;
 use protocol::api::InventoryTopic;
 use std::collections::BTreeSet;
 
-/// Changes Kafka's `rules` so that they take no write permission on a promoted topic away from what
-/// the target's `current` rules allow. Returns a warning for each denial that it leaves out.
+/// Changes Kafka's `rules` so that, on promoted topics, they revoke no write permission that the
+/// target's `current` rules grant. Returns a warning for each denial that is left out.
 pub(super) fn undo<'a>(
     rules: &mut BTreeSet<AccessRule>,
     current: &BTreeSet<AccessRule>,

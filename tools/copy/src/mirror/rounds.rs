@@ -40,7 +40,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) enum Copied {
     /// The copies have every transaction of the moment.
     Whole,
-    /// They have them except in these topics, which are failing.
+    /// The copies have every transaction of the moment, except in these topics, which are failing.
     Without(Vec<String>),
     /// Nothing was written, for this reason.
     Nothing(String),
@@ -126,8 +126,8 @@ fn is_failing(mirror: &Mirror<'_>, name: &str, id: Uuid) -> bool {
 
 /// Returns the offsets up to which a round copies partitions: the last commit of the moment, the
 /// input that groups had read by then, and all records behind a transaction that has stayed open
-/// since the `previous` moment. A shorter one is waited for, so that few aborted records are
-/// copied.
+/// since the `previous` moment. The mirror waits for a shorter transaction to end, so that it
+/// copies few aborted records.
 ///
 /// Returns `None` if the copies lack only input, because the offsets then rely on no missing
 /// output. `end_of` returns the end of a copy, or `None` if its topic is not copied.

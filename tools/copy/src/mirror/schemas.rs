@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 /// How long a page waits for the copy of `_schemas`.
 const WAIT_MAX: Duration = Duration::from_secs(30);
-/// The interval at which it checks that copy.
+/// The interval at which a waiting page checks the copy of `_schemas`.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The condition that pages of records wait for.

@@ -79,7 +79,7 @@ pub(super) struct SourceView {
     pub(super) topics: Vec<InventoryTopic>,
     /// The number of topics that the user may not describe, if the source reports it.
     pub(super) hidden_topics: u64,
-    /// The same for queues.
+    /// The number of queues that the user may not describe, if the source reports it.
     pub(super) hidden_queues: u64,
 }
 

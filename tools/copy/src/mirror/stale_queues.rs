@@ -1,7 +1,7 @@
 //! Follows the deletion of a queue in the source, and the removal of one of its topics.
 //!
 //! Only an unchanged copy is removed. A queue that the target's users have created or worked on is
-//! theirs.
+//! kept.
 
 use super::engine::Mirror;
 use crate::error::Error;
@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// Removes what the target's queues have of the `copied` topics, given with their ids in the
-/// source, and `source` lacks.
+/// Removes from the target's queues the `copied` topics that those queues no longer read in
+/// `source`, and deletes a queue that is gone there. `copied` has each topic's id in the source.
 pub(super) async fn remove_stale(
     mirror: &Mirror<'_>,
     cluster: &RemoteCluster,

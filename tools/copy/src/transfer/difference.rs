@@ -36,11 +36,12 @@ pub(crate) struct Comparison {
 /// The records that only one log has, for a reason that is not a difference.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize)]
 pub(crate) struct Excused {
-    /// The retention of the copy has removed them.
+    /// The number of records that the copy's retention has removed.
     pub(crate) expired_in_copy: u64,
-    /// That of the source has removed them during the comparison.
+    /// The number of records that the source's retention has removed during the comparison.
     pub(crate) expired_in_source: u64,
-    /// Compaction has removed them from one log, and their keys have the same last value in both.
+    /// The number of records that compaction has removed from one log, and whose keys have the same
+    /// last value in both.
     pub(crate) compacted: u64,
 }
 

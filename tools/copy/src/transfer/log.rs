@@ -20,7 +20,7 @@ use uuid::Uuid;
 const FIRST_READ_BYTES: u64 = 16 << 10;
 /// How long a single pass waits for the transactions that were open when it started.
 const TRANSACTION_WAIT_MAX: Duration = Duration::from_secs(2);
-/// The interval at which it checks whether they have ended.
+/// The interval at which a single pass checks whether those transactions have ended.
 const TRANSACTION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The result of one read.
@@ -221,7 +221,7 @@ pub(crate) async fn read_with_history(log: &impl Log, from: u64) -> Result<(Page
     add_history(log, from, log.read(from, u64::MAX).await?).await
 }
 
-/// Does the same with [`Log::read_undecided`].
+/// Like `read_with_history`, but reads the page with [`Log::read_undecided`].
 pub(crate) async fn read_undecided_with_history(
     log: &impl Log,
     from: u64,

@@ -112,8 +112,8 @@ impl LostMarkers {
         Ok(self.is_empty().then_some(offset.min(range.end)))
     }
 
-    /// Passes a batch. If its producer still lacks a marker, then no offset was empty before it, so
-    /// the transaction continues and the source has its marker.
+    /// Accounts for a batch of the source. If a marker is still pending for its producer, no offset
+    /// was empty before the batch, so the transaction continues and the source has its marker.
     fn pass(&mut self, name: &str, batch: &RecordBatch) -> Result<(), Error> {
         if !batch.is_transactional() {
             return Ok(());

@@ -62,7 +62,8 @@ pub(crate) struct PartitionCopy<'a, L> {
     lost_markers: Option<LostMarkers>,
     /// Whether a search for missed tombstones waits until those markers are written.
     is_search_due: bool,
-    /// The offset from which commit markers are not copied. Below it, open transactions are.
+    /// The offset from which commit markers are held back, or `u64::MAX` if none are. While markers
+    /// are held, the open transactions below this offset are copied.
     pub(crate) markers_held_from: u64,
 }
 

@@ -45,8 +45,8 @@ pub(crate) enum QueueCopyMode {
     Rewind,
     /// Its settings and its start offsets follow a share group of Kafka.
     ShareGroup,
-    /// The same, for the last time: a start offset also moves back, unless workers have used the
-    /// partition.
+    /// Like `ShareGroup`, for the last copy before a promotion: a start offset also moves back,
+    /// unless workers have used the partition.
     Cutover,
 }
 

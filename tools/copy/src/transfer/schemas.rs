@@ -18,7 +18,8 @@ use uuid::Uuid;
 /// The maximum number of ids that are collected from records.
 const NAMED_MAX: usize = 100_000;
 
-/// The lowest schema ids in some records. Binary data that only looks like an id is mostly higher.
+/// The schema ids in some records. At the limit the lowest are kept, because binary data that only
+/// looks like an id mostly yields a higher number.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NamedSchemas(BTreeSet<SchemaId>);
 

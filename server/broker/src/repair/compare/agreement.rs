@@ -12,8 +12,8 @@ use std::time::Duration;
 
 impl Repairs {
     /// Returns the digest of the records at `offsets` if this leader and a majority have the same
-    /// ones, no other replica dissents, and the log has no known difference. A replica that is busy
-    /// keeps its veto, because the one with the most records takes the longest to compact them.
+    /// records, no other replica dissents, and the log has no known difference. Also fails while
+    /// any replica is busy, because the replica with the most records takes the longest to compact.
     pub(crate) async fn agreed_digest(
         &self,
         group: &Group,
@@ -48,8 +48,8 @@ impl Repairs {
     }
 
     /// Returns the offset below which every replica has been compacted for `retention`. Learners
-    /// count, because one may have copied a value and not yet its tombstone. One that joins later
-    /// copies from a compacted log.
+    /// count, because a learner may have copied a value but not yet its tombstone. A replica that
+    /// joins later copies from a log that is already compacted.
     pub(crate) async fn expiry_limit(&self, group: &Group, retention: Duration) -> Offset {
         let members = all_members(group).unwrap_or_default();
         let call = |replica| GetExpiryLimit { replica, retention };

@@ -132,8 +132,9 @@ impl Repairs {
         Some((id, schedule))
     }
 
-    /// Compares the state once if a voter refuses the leader although its broker responds. It may
-    /// have committed entries that the leader lacks, and a known difference protects it from moves.
+    /// Compares the state once if a voter refuses the leader although its broker responds. That
+    /// voter may have committed entries that the leader lacks, and recording the difference keeps a
+    /// move from deleting its replica.
     async fn look_for_divergence(&self, group: &Group) -> Option<()> {
         let mut followers = group.replicas()?.into_iter();
         let is_refused = followers.any(|follower| {

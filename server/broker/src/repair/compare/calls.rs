@@ -83,7 +83,8 @@ impl Call for GetContents {
         REPLICA_WAIT + READ_TIME
     }
 
-    /// A read that hangs must keep its permit, or a stalled disk would collect threads.
+    /// Not cancellable, because a read that hangs must keep its permit. Otherwise ever more threads
+    /// would block on a stalled disk.
     fn is_cancellable(&self) -> bool {
         false
     }

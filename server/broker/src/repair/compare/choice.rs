@@ -20,7 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The interval at which the leader of differing replicas informs them and continues their repair.
+/// The interval at which a leader sends the known differences to its replicas, and continues their
+/// repair.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An obstacle to a repair from a source replica, which the messages call "it".

@@ -61,7 +61,8 @@ impl Repairs {
     }
 }
 
-/// Stores a group's differences. After a failure, the other replicas still have them.
+/// Stores a group's differences. A failure is only logged, because the other replicas have them
+/// too.
 pub(super) async fn store_differences(group: &Group) {
     if let Err(error) = group.store_differences().await {
         tracing::debug!(partition = group.name(), %error, "cannot store the differences");

@@ -15,14 +15,15 @@ use uuid::Uuid;
 pub(super) struct Schedule {
     /// The replicas that were caught up at the last check, each with the id of its process.
     present: BTreeMap<Member, Uuid>,
-    /// The last applied entry when the state was last compared with all of them.
+    /// The last applied entry when the state was last compared with all replicas in `present`.
     pub(super) state_at: Option<Index>,
     /// The goal and the first pack when the rewritten records were last scheduled.
     rewrite: Option<(Goal, Option<Index>)>,
     /// The offsets that remain to be compared, in the order of their turns.
     due: BTreeMap<Reason, Range<u64>>,
-    /// One range for each voter that includes all offsets which were compared without it. It
-    /// becomes due at a check, so that a voter which keeps failing costs one page for each.
+    /// For each voter, one range that includes all offsets which were compared without that voter.
+    /// The range becomes due only at a check, so a voter that keeps failing costs one page per
+    /// check.
     missed: BTreeMap<Member, Range<u64>>,
 }
 

@@ -32,7 +32,9 @@ pub(super) struct Effort {
 impl Effort {
     pub(super) const FOREGROUND: Self =
         Self { patience: Duration::from_secs(10), bytes_per_second: 128 << 20 };
-    /// The leader finishes its pass first, and may have to wait for the whole pass of a follower.
+    /// The effort for a comparison before a command that deletes records. The timeout is long,
+    /// because the leader finishes its compaction pass first, and may then wait for a follower's
+    /// whole pass.
     pub(super) const AGREEMENT: Self =
         Self { patience: Duration::from_mins(2), ..Self::FOREGROUND };
     pub(super) const BACKGROUND: Self =
@@ -41,9 +43,9 @@ impl Effort {
 
 /// The reason why a replica has not replied.
 pub(super) enum Absence {
-    /// It runs, and a later call may succeed.
+    /// The replica is running, and a later call may succeed.
     Busy(String),
-    /// It is down, damaged or too old.
+    /// The replica is down or damaged, or its release is too old.
     Unable(String),
 }
 
@@ -57,7 +59,7 @@ pub(super) struct Session<'a> {
     pub(super) members: Vec<Member>,
     /// The reason for each replica that was left out.
     pub(super) unchecked: BTreeMap<NodeId, String>,
-    /// Whether one of those was merely busy.
+    /// Whether a replica in `unchecked` was left out only because it was busy.
     pub(super) has_left_out_busy: bool,
     /// Whether offsets were skipped because a replica has released them.
     pub(super) has_skipped: bool,
@@ -97,7 +99,7 @@ impl<'a> Session<'a> {
     }
 
     /// Leaves out the running followers that do not keep up with the log, instead of waiting for
-    /// them in each call. One with a full disk stays behind until the log is trimmed.
+    /// them in each call. A follower with a full disk stays behind until the log is trimmed.
     pub(super) async fn leave_out_lagging(&mut self) {
         let wait_until = Instant::now() + LAG_WAIT;
         let lagging = loop {

@@ -92,7 +92,8 @@ impl Call for SettleLoss {
         RetrySafety::Idempotent
     }
 
-    /// The leader takes its state when the call arrives, and offsets stay discarded.
+    /// A late attempt is harmless, because the leader replicates its state as of the call's
+    /// arrival, and discarded offsets stay discarded.
     fn lateness(&self) -> Lateness<Self::Reply> {
         Lateness::Harmless
     }

@@ -28,13 +28,15 @@ use std::io;
 use storage::damage::Damage;
 use tokio::sync::Mutex;
 
-/// The loss that is named for each replica, and whether the replica was running then.
+/// The damage that client errors report as lost for each replica, and whether the replica was
+/// running when the damage was examined.
 type Named = BTreeMap<GroupId, (Damage, bool)>;
-/// A discard holds this lock, so its offsets stay named until the partition has recorded them.
+/// The losses that client errors report. A discard holds this lock, so that errors keep reporting
+/// its offsets until the partition has recorded them.
 pub(super) type NamedLosses = Mutex<Named>;
 
 impl Repairs {
-    /// Names the reported losses for the errors of clients, unless a discard is about to.
+    /// Updates the losses that client errors report. Does nothing while a discard holds the lock.
     pub(super) async fn try_name_losses(&self) {
         if let Ok(mut named) = self.named.try_lock() {
             Box::pin(self.name_losses(&mut named)).await;

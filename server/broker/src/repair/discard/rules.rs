@@ -19,9 +19,9 @@ use std::sync::Arc;
 /// Returns `ignores_silence` and `accepts_doubts` for each pass over the replicas, so that a forced
 /// discard loses as little as possible.
 ///
-/// A replica that still waits for another may lack entries that the other has, so those that have
-/// confirmed their loss go first. None can while a replica is silent. One replica may also know the
-/// outcome of a transaction that another would have to abort.
+/// A replica that still waits for another may lack entries that the other has, so the replicas that
+/// have confirmed their loss go first. No replica can confirm it while another does not respond.
+/// One replica may also know the outcome of a transaction that another would have to abort.
 pub(super) fn passes(force: bool, are_all_heard: bool) -> &'static [(bool, bool)] {
     match (force, are_all_heard) {
         (false, _) => &[(false, false)],
@@ -51,9 +51,9 @@ pub(super) fn check(
     }
 }
 
-/// Implements the last row, and returns the list of objects that the stand-ins carry, if they need
-/// one. Uploaded holes are read from the tier: they leave a plan that has others, or else that list
-/// evicts them.
+/// Implements the last row of the table, and returns the tier's object list if the stand-ins must
+/// carry it. Holes whose records are uploaded are dropped from a plan that has other holes. The
+/// returned list marks any remaining uploaded offsets as evicted, so they are read from the tier.
 pub(super) fn spare_uploaded(
     planned: &mut Vec<Planned>,
     tier: Option<Arc<Tier>>,

@@ -25,7 +25,7 @@ impl Repairs {
         }
     }
 
-    /// A failed attempt is repeated in the next round.
+    /// Settles all unfinished discards. A failed attempt is repeated in the next round.
     async fn settle_all(&self) -> io::Result<()> {
         let deadline = || Instant::now() + SETTLE_INTERVAL;
         // Settle as the leader even without a receipt, because the broker that has the receipt may

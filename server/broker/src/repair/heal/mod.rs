@@ -104,8 +104,8 @@ impl Repairs {
         Ok(wait)
     }
 
-    /// Follows the plan, and restarts the log's compaction if it may have received entries. Those
-    /// can have records that this replica had already removed.
+    /// Follows the plan, and restarts the log's compaction if the log may have received entries.
+    /// Copied entries can have records that this replica's compaction had already removed.
     async fn patch(
         &self,
         group: GroupId,

@@ -15,14 +15,15 @@ use tokio::time::{Instant, timeout_at};
 
 /// The maximum size of the batches that are held in memory to fill one hole.
 const HOLE_BYTES_MAX: usize = 16 << 20;
-/// The time for all downloads, during which no other log heals. Filled holes outlast a timeout.
+/// The timeout for all downloads, during which no other log heals. Holes that were filled before
+/// the timeout stay filled.
 const DOWNLOAD_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// The result of a search for entries in the tier.
 #[derive(Debug, Clone, Copy, Default)]
 pub(in crate::repair) struct Search {
     pub(super) has_filled: bool,
-    /// Whether the location has failed, so that it may have further entries.
+    /// Whether a request to the tier has failed, so the tier may have entries that were not found.
     pub(super) is_interrupted: bool,
 }
 

@@ -116,8 +116,8 @@ impl Contents {
         Ok(())
     }
 
-    /// Accounts for the missing entries below `end`. The header of an entry can prove that it held
-    /// no command, or the only command without fields.
+    /// Accounts for the missing entries below `end`. An entry is not lost if its header shows that
+    /// it held no command, or that it held `ReserveProducerIds`, the only command without fields.
     fn bridge(&mut self, holes: &[Hole], end: Index) -> io::Result<()> {
         while self.after_loss.is_none() && self.next_index() < end {
             let index = self.next_index();

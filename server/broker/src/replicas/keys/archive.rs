@@ -48,8 +48,8 @@ impl Replicas {
         Ok(Some(slow_path.await?))
     }
 
-    /// Expires the archived keys of the local replicas, and moves those that keep released records
-    /// on the disk.
+    /// Expires the archived keys of the local replicas, and moves to the end of the log the runs
+    /// that keep released records from being purged.
     pub(crate) async fn maintain_archives(&self, groups: &[raft::Group], now_ms: i64) {
         for group in groups {
             let Some(state) = self.replicated(group.id()) else { continue };

@@ -95,7 +95,8 @@ impl Call for ClaimKey {
         RetrySafety::Idempotent
     }
 
-    /// A claim never replaces what the home knows about its key.
+    /// A late attempt is harmless, because a claim never replaces what the home knows about its
+    /// key.
     fn lateness(&self) -> Lateness<()> {
         Lateness::Harmless
     }

@@ -30,13 +30,15 @@ pub(super) struct Evidence {
 /// The fate of a transaction that was open before some holes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
-    /// It needs no marker in them.
+    /// The transaction needs no marker in the holes.
     Continues,
-    /// It has ended in them. `None` is an unknown decision.
+    /// The transaction has ended in the holes. `None` is an unknown decision.
     Ended(Option<Decision>),
-    /// It may have ended in them, and the producer's later entries must not share its outcome.
+    /// The transaction may have ended in the holes, and the producer's later entries must not share
+    /// its outcome.
     MayHaveEnded(Option<Decision>),
-    /// It may have committed in them, but whatever ends it later cannot commit it wrongly.
+    /// The transaction may have committed in the holes, but whatever ends it later cannot commit it
+    /// wrongly.
     MayHaveCommitted,
 }
 
