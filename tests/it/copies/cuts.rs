@@ -5,7 +5,7 @@ use crate::harness::eventually;
 use crate::harness::transactions::TransactionalProducer;
 use protocol::api::CHAINED_TRANSACTIONS_MAX;
 use protocol::batch::Record;
-use serde_json::json;
+use serde_json::{Value, json};
 
 impl Site {
     /// Returns the values that a committed read of a partition gets now, each shortened to its
@@ -270,7 +270,7 @@ async fn producers_that_always_overlap_lose_only_their_unfinished_transactions()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cut_that_splits_a_transaction_between_partitions_needs_consent() {
     let (source, target, mut a, mut b) = start_with_two_producers("-p 2").await;
-    let (_dir, path) = backup_dir();
+    let (dir, path) = backup_dir();
     b.write_at(1, "open", 5).await;
     a.write_at(0, "debit", 10).await;
     a.write_at(1, "credit", 20).await;
@@ -284,7 +284,8 @@ async fn a_cut_that_splits_a_transaction_between_partitions_needs_consent() {
 
     b.abort().await;
     source.wait_for_end_offset("t", 1, 4).await;
-    assert_eq!(source.run_ok(&format!("backup create {path}")).await.stderr, "");
+    let created = source.run_ok(&format!("backup create {path}")).await;
+    assert_eq!(created.stderr, "");
     let target = Site::start(1, &[]).await;
     for (until, is_split) in [(10, false), (15, true), (25, false)] {
         let until = protocol::timestamp::to_text(until);
@@ -296,6 +297,19 @@ async fn a_cut_that_splits_a_transaction_between_partitions_needs_consent() {
         let plan = target.run_ok(&restore).await;
         assert_eq!(plan.plan_contains(warning), is_split, "{until}: {plan:?}");
     }
+
+    // The manifests of releases before 0.7.0 have neither a moment nor a checksum.
+    let name = created.result["snapshot"].as_str().unwrap();
+    let file = dir.path().join(format!("snapshots/{name}.json"));
+    let mut manifest: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+    for field in ["moment_ms", "sha256"] {
+        manifest.as_object_mut().unwrap().remove(field).unwrap();
+    }
+    std::fs::write(&file, manifest.to_string()).unwrap();
+    let restore = format!("backup restore {path} --until {}", protocol::timestamp::to_text(15));
+    target.run_failing(&restore, 5, "the backup has no moment").await;
+    assert_eq!(target.topic("t").await, None);
+    target.run_ok(&format!("{restore} --accept-loss transactions")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

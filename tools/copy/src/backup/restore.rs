@@ -296,16 +296,14 @@ impl<'a> Restore<'a> {
                 .keys()
                 .any(|it| !options.latest_offsets.iter().any(|group| group == it));
         let is_whole = ends.split.is_empty() && (ends.lacking.is_empty() || !has_groups);
-        // Backups of earlier releases have no moment to go back to, so their restore only warns.
-        if is_whole
-            || options.may_split_transactions
-            || (snapshot.moment_ms.is_none() && !is_location(snapshot))
-        {
+        if is_whole || options.may_split_transactions {
             return Ok(None);
         }
         let (found, reason) = if is_location(snapshot) {
             let found = tier_moments::find(storage, snapshot, options.until, &ends.lacking).await?;
             (found, "the location has no moment that all partitions reach")
+        } else if snapshot.moment_ms.is_none() {
+            (None, "the backup has no moment")
         } else {
             let named: Vec<&str> = options.topics.iter().map(TopicName::as_str).collect();
             let found =
