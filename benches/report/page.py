@@ -50,6 +50,11 @@ CELLS = {
     "queue-1": ("queues", RECORDS, "Records processed per second, one per receive"),
     "queue-10": ("queues", RECORDS, "Records processed per second, 10 per receive"),
 }
+# For each part whose cells share one table: those cells, and the column of their rate.
+LOADS = {
+    "keyed": (plan.KEYED_CELLS, RECORDS),
+    "by-key": (plan.BY_KEY_CELLS, RECORDS._replace(title="requests/s")),
+}
 
 
 def table(titles: list[str], alignment: str, rows: list[list[str]]) -> str:
@@ -100,13 +105,13 @@ def backlog_table(results: Results) -> str:
     return table(["figure", label(row)], "lr", [[column.title, column.text(row)] for column in columns if row.rounds])
 
 
-def keyed_table(results: Results) -> str:
-    columns = (RECORDS, P50, P99, BROKER_CPU)
+def loads_table(results: Results, part: str, cells: tuple[str, ...], rate: Column) -> str:
+    columns = (rate, P50, P99, BROKER_CPU)
     rows = [
         [f"`{cell}`", row.tier, label(row), *(column.text(row) for column in columns)]
-        for cell in plan.KEYED_CELLS
+        for cell in cells
         for tier in (plan.FSYNC, plan.CACHE)
-        for row in results.rows("keyed", tier, cell)
+        for row in results.rows(part, tier, cell)
     ]
     return table(["load", "tier", "system", *(column.title for column in columns)], "lllrrrr", rows)
 
@@ -137,12 +142,14 @@ def comparison(results: Results, cell: str, docs: Path) -> str:
 
 
 def render(results: Results, docs: Path) -> None:
-    summaries = {"runs": run_table, "sizing": sizing_table, "backlog": backlog_table, "keyed": keyed_table}
+    summaries = {"runs": run_table, "sizing": sizing_table, "backlog": backlog_table}
 
     def section(match: re.Match[str]) -> str:
         name = match[1]
         if name in summaries:
             text = summaries[name](results)
+        elif name in LOADS:
+            text = loads_table(results, name, *LOADS[name])
         elif name in CELLS:
             text = comparison(results, name, docs)
         elif name in plan.PARTS:

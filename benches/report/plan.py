@@ -13,6 +13,7 @@ KEYED_CELLS = (
     KEYED_STEADY,
     KEYED_SLOW,
 )
+BY_KEY_CELLS = ("key-get", "key-history", "key-update")
 ROUNDS = 3
 FULL_TIMING = f"--duration 15 --warm-max 600 --rounds {ROUNDS}"
 
@@ -64,6 +65,10 @@ def end_to_end(system: str, *steps: str) -> Peer:
 def work_queue(system: str) -> Peer:
     steps = (f"{FSYNC}:queue-1:4", f"{FSYNC}:queue-10:4")
     return Peer(system, steps, (f"{CACHE}:queue-1", f"{CACHE}:queue-10"), short_seconds=3)
+
+
+def by_key(system: str) -> Peer:
+    return Peer(system, tuple(f"{FSYNC}:{cell}:5" for cell in BY_KEY_CELLS))
 
 
 def keyed(system: str, tier: str, first_warm_up: int, warm_up: int) -> Peer:
@@ -121,6 +126,7 @@ PARTS: dict[str, tuple[Bench | Peer, ...]] = {
         comparison("etcd"),
     ),
     "keyed": (keyed("ottla-kafka", FSYNC, 5, 10), keyed("kafka", CACHE, 300, 120)),
+    "by-key": (by_key("ottla"), by_key("nats")),
     "end-to-end": (
         end_to_end("ottla"),
         end_to_end("ottla-kafka", f"{FSYNC}:end-to-end:5"),

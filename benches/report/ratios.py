@@ -131,6 +131,13 @@ def ratios(results: Results) -> list[Ratio]:
             "Queue over HTTP with fsync, one record per receive, against the better of NATS and RabbitMQ",
             RATE, *against_queues("queue-1"), at_least=1.0,
         ),
+        *(
+            Ratio(
+                f"Requests by key with fsync ({cell}), against NATS",
+                RATE, results.row("by-key", "ottla", FSYNC, cell), [results.row("by-key", "nats", FSYNC, cell)], at_least=2.0,
+            )
+            for cell in plan.BY_KEY_CELLS
+        ),
         Ratio(
             "MiB per node that a backlog of 10 million records adds to an empty queue",
             "backlog_mib", results.row("queues", plan.BACKLOG.name), [], at_most=20,
