@@ -215,7 +215,11 @@ async fn a_dry_run_names_the_missing_permissions_and_no_password() {
     }
     allow("describe", "group", "*").await;
     for check in &checks {
-        target.run_ok(check).await;
+        // That user still cannot read the ACLs that protect the topic in the source.
+        let refused = target.run(check).await;
+        let names_acls = format!("{refused:?}").contains("ACLs of Kafka cannot be compared");
+        assert!(refused.code != 0 && names_acls, "{refused:?}");
+        target.run_ok(&format!("{check} --accept-loss acls")).await;
     }
 
     log_in("PLAIN", "a-wrong-secret");
