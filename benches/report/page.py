@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import plan
-from ratios import ratios
+from ratios import Ratio, ratios
 from results import Results, Row
 
 from charts import draw_bars
@@ -55,6 +55,13 @@ LOADS = {
     "keyed": (plan.KEYED_CELLS, RECORDS),
     "by-key": (plan.BY_KEY_CELLS, RECORDS._replace(title="requests/s")),
 }
+# The pairs of the summary: the other system, Ottla's interface, and the tiers of Ottla and of the other system.
+RIVALS = (
+    ("kafka", "ottla-kafka", plan.FSYNC, plan.CACHE),
+    ("nats", "ottla", plan.FSYNC, plan.FSYNC),
+    ("nats", "ottla-kafka", plan.FSYNC, plan.FSYNC),
+    ("nats", "ottla-kafka", plan.CACHE, plan.CACHE),
+)
 
 
 def table(titles: list[str], alignment: str, rows: list[list[str]]) -> str:
@@ -116,6 +123,22 @@ def loads_table(results: Results, part: str, cells: tuple[str, ...], rate: Colum
     return table(["load", "tier", "system", *(column.title for column in columns)], "lllrrrr", rows)
 
 
+def standings_table(results: Results) -> str:
+    """Formats Ottla's throughput as a multiple of Kafka's and of NATS's, with the worst first."""
+    rates = {cell: part for cell, (part, charted, _) in CELLS.items() if charted is not P99}
+    rates |= {cell: part for part, (cells, _) in LOADS.items() for cell in cells if cell not in (plan.KEYED_STEADY, plan.KEYED_SLOW)}
+    rows = []
+    for rival, own, tier, rival_tier in RIVALS:
+        pairs = {cell: (results.row(part, own, tier, cell), results.row(part, rival, rival_tier, cell)) for cell, part in rates.items()}
+        values = {cell: Ratio(cell, RECORDS.key, row, [other]).value() for cell, (row, other) in pairs.items()}
+        measured = sorted((value, cell) for cell, value in values.items() if value is not None)
+        slower = ", ".join(f"`{cell}` {value:.2f}" for value, cell in measured if value < 1)
+        faster = ", ".join(f"`{cell}` {value:.2f}" for value, cell in measured if value >= 1)
+        if measured:
+            rows.append([f"{own}, {tier}", f"{rival}, {rival_tier}", slower, faster])
+    return table(["system", "against", "slower", "faster"], "llll", rows)
+
+
 def bench_table(results: Results, part: str) -> str:
     options = {measurement.name: measurement.options for measurement in plan.PARTS[part]}
     rows = [
@@ -142,7 +165,7 @@ def comparison(results: Results, cell: str, docs: Path) -> str:
 
 
 def render(results: Results, docs: Path) -> None:
-    summaries = {"runs": run_table, "sizing": sizing_table, "backlog": backlog_table}
+    summaries = {"runs": run_table, "sizing": sizing_table, "backlog": backlog_table, "standings": standings_table}
 
     def section(match: re.Match[str]) -> str:
         name = match[1]
