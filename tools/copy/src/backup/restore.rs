@@ -303,7 +303,7 @@ impl<'a> Restore<'a> {
             let found = tier_moments::find(storage, snapshot, options.until, &ends.lacking).await?;
             (found, "the location has no moment that all partitions reach")
         } else if snapshot.moment_ms.is_none() {
-            (None, "the backup has no moment")
+            (None, "the backup has no moment at which all partitions were read together")
         } else {
             let named: Vec<&str> = options.topics.iter().map(TopicName::as_str).collect();
             let found =
