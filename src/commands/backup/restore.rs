@@ -78,6 +78,9 @@ enum AcceptedLoss {
     /// Keep the positions of groups and queues that have diverged from the backup, and let its
     /// offset-retention-ms expire groups with unread records
     Offsets,
+    /// End a partition at --until although compaction may have removed the values that its keys had
+    /// at that time
+    Records,
 }
 
 impl RestoreArgs {
@@ -95,6 +98,7 @@ impl RestoreArgs {
             latest_offsets: self.latest_offsets.clone(),
             allow_incomplete: self.allow_incomplete,
             may_split_transactions: self.accept_loss.contains(&AcceptedLoss::Transactions),
+            may_lose_records: self.accept_loss.contains(&AcceptedLoss::Records),
             skip_verify: self.skip_verify,
             dry_run: self.dry_run,
             session: self.session.options(),

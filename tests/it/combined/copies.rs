@@ -63,13 +63,18 @@ impl World {
         }
         let flag = until
             .map_or_default(|until| format!("--until {}", protocol::timestamp::to_text(until)));
-        let restore = format!("backup restore {} {flag}", dir.path().display());
-        let output = target.run(&restore).await;
-        if output.code != 0 {
-            let is_split = output.stderr.contains("no backup has an earlier moment");
-            assert!(until.is_some() && is_split, "{restore}: {output:?}");
-            target.run_ok(&format!("{restore} --accept-loss transactions")).await;
+        let mut restore = format!("backup restore {} {flag}", dir.path().display());
+        let mut output = target.run(&restore).await;
+        for (reason, loss) in [
+            ("no backup has an earlier moment", "transactions"),
+            ("compaction has passed the time of --until", "records"),
+        ] {
+            if until.is_some() && output.code == 5 && output.stderr.contains(reason) {
+                restore = format!("{restore} --accept-loss {loss}");
+                output = target.run(&restore).await;
+            }
         }
+        assert_eq!(output.code, 0, "{restore}: {output:?}");
         self.check_copy(target, Rewrite::Restore, until).await;
         if self.has(Feature::Queues) {
             self.drain_copied_queue(target, until.is_none() && !self.model.has_open_transaction())

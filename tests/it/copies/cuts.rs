@@ -313,7 +313,7 @@ async fn a_cut_that_splits_a_transaction_between_partitions_needs_consent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cut_in_a_compacted_range_is_reported() {
+async fn a_cut_in_a_compacted_range_needs_consent() {
     let (source, target, mut a, _) = start_with_two_producers(&format!("-p 1 {COMPACTED}")).await;
     let (_dir, path) = backup_dir();
     a.write_at(0, "debit", 10).await;
@@ -322,10 +322,14 @@ async fn a_cut_in_a_compacted_range_is_reported() {
     source.await_markers(3).await;
     source.wait_for_compaction("t", 0).await;
     source.run_ok(&format!("backup create {path}")).await;
-    let cut = target
-        .run_ok(&format!("backup restore {path} --until 1970-01-01T00:00:00.015Z --dry-run"))
-        .await;
-    assert!(cut.plan_contains("not a past state of the partition"), "{cut:?}");
+    let cut = format!("backup restore {path} --until {}", protocol::timestamp::to_text(15));
+    let reason = "compaction has passed the time of --until in t-0";
+    for flags in ["", "--dry-run", "--accept-loss transactions"] {
+        target.run_failing(&format!("{cut} {flags}"), 5, reason).await;
+    }
+    assert_eq!(target.topic("t").await, None);
+    let plan = target.run_ok(&format!("{cut} --dry-run --accept-loss records")).await;
+    assert!(plan.plan_contains(reason), "{plan:?}");
     assert_eq!(target.run_ok(&format!("backup restore {path}")).await.stderr, "");
     assert_eq!(target.visible("t", 0).await, "debit credit");
 }

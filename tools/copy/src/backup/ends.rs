@@ -41,11 +41,27 @@ pub(super) struct Ends {
     pub(super) aborts: BTreeMap<String, String>,
     /// The partitions that lack committed transactions which the offsets of the backup rely on.
     pub(super) lacking: Vec<LackingPartition>,
-    /// The partitions that leave out a transaction of which another may have a part.
-    pub(super) split: Vec<String>,
+    /// Why the restore may show only a part of a transaction, if it may.
+    pub(super) split: Option<String>,
+    /// The partitions that end within their compacted range. A key that was written both before and
+    /// after that end may have lost its earlier value.
+    pub(super) compacted: Vec<String>,
     pub(super) stored: Vec<StoredEnd>,
     /// The schemas that the records from a tier location name.
     pub(super) schemas: NamedSchemas,
+}
+
+impl Ends {
+    /// Returns why the restore may lack the values that keys had at `--until`, if it may.
+    pub(super) fn describe_compacted(&self) -> Option<String> {
+        (!self.compacted.is_empty()).then(|| {
+            format!(
+                "compaction has passed the time of --until in {}, so keys that were written again later may have \
+                 no value, and transactions may be incomplete",
+                first_names(&self.compacted)
+            )
+        })
+    }
 }
 
 /// What a restore takes of a partition in a tier location.
@@ -233,8 +249,11 @@ pub(super) async fn choose(
         // No transaction is split, because every partition has exactly the commits of the moment.
         split.clear();
     }
-    ends.lines.extend((!split.is_empty()).then(|| format!("! {}", describe_split(&split))));
-    ends.split = split;
+    if !split.is_empty() {
+        let reason = ends.split.insert(describe_split(&split));
+        ends.lines.push(format!("! {reason}"));
+    }
+    ends.lines.extend(ends.describe_compacted().map(|reason| format!("! {reason}")));
     ends.lines.extend((!unbounded.is_empty()).then(|| describe_unbounded(&unbounded)));
     if planted!(OffsetsAheadOfOutput) {
         ends.lacking.clear();
@@ -341,7 +360,7 @@ fn end_at_moment(log: &mut SavedLog<'_>, scan: &mut Scan, ends: &mut Ends) -> u6
 
 /// Ends one partition, and returns the offset below which it has all records.
 fn end_partition(log: &mut SavedLog<'_>, scan: &mut Scan, ends: &mut Ends) -> u64 {
-    let Ends { lines, aborts, .. } = ends;
+    let Ends { lines, aborts, split, compacted, .. } = ends;
     let name = log.name();
     let limit = scan.limit.unwrap_or(log.saved().next);
     let keeps_chain = scan.spans.is_long_chain();
@@ -372,12 +391,11 @@ fn end_partition(log: &mut SavedLog<'_>, scan: &mut Scan, ends: &mut Ends) -> u6
     let unmarked_below = saved.map_or(0, |saved| saved.unmarked_below).max(compacted_below);
     let may_split = limit < unmarked_below || (unmarked_below > 0 && scan.may_continue_compacted);
     if scan.limit.is_some() && limit < compacted_below {
-        lines.push(format!(
-            "! {name} is cut at offset {limit}, but was compacted below offset {compacted_below}: the result is not a \
-             past state of the partition, and may show part of a transaction"
-        ));
+        compacted.push(name);
     } else if scan.limit.is_some() && may_split {
-        lines.push(format!("! {}", describe_unmarked(&name, unmarked_below)));
+        let reason = describe_unmarked(&name, unmarked_below);
+        lines.push(format!("! {reason}"));
+        split.get_or_insert(reason);
     }
     stable_end
 }

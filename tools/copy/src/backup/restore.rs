@@ -16,7 +16,6 @@ use crate::text::{Size, pluralize};
 use crate::transfer::cluster_state::{
     ClusterStateKind, ClusterWideState, ClusterWideStatePlan, quotas_by_entity, skipped_warning,
 };
-use crate::transfer::cut::describe_split;
 use crate::transfer::lineage::{self, Lineage};
 use crate::transfer::log::{Log, RemoteLog};
 use crate::transfer::moment::format_time;
@@ -79,6 +78,9 @@ pub struct RestoreOptions {
     pub allow_incomplete: bool,
     /// Whether each partition may end on its own, although that can split a transaction.
     pub may_split_transactions: bool,
+    /// Whether `until` may end a partition within its compacted range, where keys may lack the
+    /// values that they had at that time.
+    pub may_lose_records: bool,
     /// Whether files are verified only when they are copied, instead of before the first change.
     pub skip_verify: bool,
     /// Whether the restore ends after it has reported its plan.
@@ -295,7 +297,7 @@ impl<'a> Restore<'a> {
                 .commits()?
                 .keys()
                 .any(|it| !options.latest_offsets.iter().any(|group| group == it));
-        let is_whole = ends.split.is_empty() && (ends.lacking.is_empty() || !has_groups);
+        let is_whole = ends.split.is_none() && (ends.lacking.is_empty() || !has_groups);
         if is_whole || options.may_split_transactions {
             return Ok(None);
         }
@@ -310,11 +312,8 @@ impl<'a> Restore<'a> {
                 earlier::find(storage, snapshot, &named, options.until, &ends.lacking).await?;
             (found, "no backup has an earlier moment")
         };
-        if found.is_some() || ends.split.is_empty() {
-            return Ok(found);
-        }
-        let message = format!("{}, and {reason}", describe_split(&ends.split));
-        Err(Error::new(ErrorKind::Conflict, message)
+        let (None, Some(split)) = (&found, &ends.split) else { return Ok(found) };
+        Err(Error::new(ErrorKind::Conflict, format!("{split}, and {reason}"))
             .hint("to end each partition on its own, pass --accept-loss transactions"))
     }
 
@@ -345,6 +344,11 @@ impl<'a> Restore<'a> {
             ends::choose(&mut sources, self.until, moment_ms.is_some(), reporter).await?;
         if let Some(earlier) = Box::pin(self.earlier_moment(storage, &ends)).await? {
             return Ok(Planned::Earlier(Box::new(earlier)));
+        }
+        if let Some(reason) = ends.describe_compacted().filter(|_| !self.options.may_lose_records) {
+            return Err(Error::new(ErrorKind::Conflict, reason).hint(
+                "select an earlier backup with --snapshot, or other topics with --topic, or pass --accept-loss records",
+            ));
         }
         let (cluster_state, mut lines) = self.plan_cluster_state().await?;
         if let Some(time) = moment_ms.filter(|_| self.has_gone_back).map(format_time) {
