@@ -68,10 +68,14 @@ async fn restore_after_the_loss_of_all_disks(location: &Path) {
         (listed.as_array()?.len() == 1 && listed[0]["end_offsets"] == json!([79, 0])).then_some(())
     })
     .await;
-    source.cluster.kill(0);
-
     let (_other, other) = backup_dir();
     let target = Site::start(1, &["--tier-location", &other]).await;
+    // Only a moment shows that the transaction had no part in `t-1`, which has uploaded nothing.
+    let dry_run = format!("backup restore {} --dry-run", location.display());
+    eventually("a moment is stored", async || (target.run(&dry_run).await.code == 0).then_some(()))
+        .await;
+    source.cluster.kill(0);
+
     let files = files_in(location);
     target.run_ok(&format!("backup verify {}", location.display())).await;
     let restored = target.run_ok(&format!("backup restore {}", location.display())).await;
@@ -235,6 +239,34 @@ async fn a_location_alone_goes_back_to_the_last_moment_that_all_partitions_reach
         fs::write(moment, "junk").unwrap();
     }
     target.run_failing(&restore, 5, "the location has no moment").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_partition_that_has_uploaded_no_transaction_may_lack_its_part_of_one() {
+    let (mut tiered, target) = tokio::join!(Tiered::start(1, "segment"), Site::start(1, &[]));
+    let site = &tiered.site;
+    site.run_ok(&format!("topic create t -p 2 {ONE_OBJECT_EACH}")).await;
+    // The open transaction keeps all of `t-1` from being uploaded.
+    let mut open = site.transactional_producer("open").await;
+    open.produce("t", 1, &["open"]).await;
+    let mut producer = site.transactional_producer("app").await;
+    producer.produce("t", 0, &["debit"]).await;
+    producer.produce("t", 1, &["credit"]).await;
+    producer.commit().await;
+    site.wait_for_end_offset("t", 0, 2).await;
+    site.wait_until_saved().await;
+    let (_backups, backups) = backup_dir();
+    site.run_ok(&format!("backup create {backups} --without-tiered-records")).await;
+    tiered.site.cluster.kill(0);
+
+    let location = tiered.location.display();
+    for source in [location.to_string(), format!("{backups} --tier-location {location}")] {
+        let restore = format!("backup restore {source}");
+        target.run_failing(&restore, 5, "t-1 may be present in other partitions").await;
+    }
+    assert_eq!(target.topic("t").await, None);
+    target.run_ok(&format!("backup restore {location} --accept-loss transactions")).await;
+    assert_eq!(target.visible("t", 0).await, "debit");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,6 +14,7 @@
 use super::gap::Gap;
 use super::reader::{FileCheckResult, SavedLog, TransactionBatch};
 use super::safe_offsets::LackingPartition;
+use super::snapshot::Snapshot;
 use super::verify::check_files;
 use crate::error::Error;
 use crate::report::Reporter;
@@ -93,6 +94,15 @@ impl StoredEnd {
         let gaps = gaps.iter().map(|gap| format!("! {topic}-{partition}: {}", gap.describe()));
         [range].into_iter().chain(gaps).collect()
     }
+}
+
+/// What is known about the transactions of a partition, beyond the records that are restored.
+#[derive(Debug, Clone, Copy)]
+struct Exposure {
+    has_transactions: bool,
+    /// Whether the source may have had commits that the files lack. That is always so in a tier
+    /// location, to which partitions upload at different times.
+    may_lack_commits: bool,
 }
 
 /// Follows the transactions of one partition through its files.
@@ -177,13 +187,14 @@ impl Scan {
 pub(super) async fn choose(
     sources: &mut [(SourceTopic, Vec<SavedLog<'_>>)],
     until: Option<i64>,
-    has_moment: bool,
+    snapshot: &Snapshot,
     reporter: &dyn Reporter,
 ) -> Result<Ends, Error> {
+    let has_moment = snapshot.moment_ms.is_some();
     let mut ends = Ends::default();
     let mut scans = scan(sources, until, &mut ends.schemas, reporter).await?;
     let mut unbounded = Vec::new();
-    let mut stored_with_transactions = Vec::new();
+    let mut exposures = Vec::new();
     let mut remaining = scans.iter_mut();
     for (topic, logs) in sources.iter_mut() {
         for ((number, log), scan) in (0..).zip(logs.iter_mut()).zip(remaining.by_ref()) {
@@ -194,6 +205,16 @@ pub(super) async fn choose(
             } else {
                 end_partition(log, scan, &mut ends)
             };
+            let commits_end = saved.transactions.as_ref().map_or(0, |saved| saved.commits_end);
+            // A partition that read no records has not updated `commits_end`. The backup has a
+            // caveat if its final check found commits among the records that it left out.
+            let doubted_end = saved.offsets_end.filter(|_| !snapshot.caveats.is_empty());
+            let lacks_commits = stable_end < commits_end.max(doubted_end.unwrap_or(0));
+            exposures.push(Exposure {
+                has_transactions: commits_end > 0 || !scan.began_earlier.is_empty(),
+                may_lack_commits: log.is_in_location()
+                    || (!has_moment && scan.limit.is_none() && lacks_commits),
+            });
             if let Some(gaps) = saved.gaps.clone() {
                 let (topic, range) = (topic.name.to_string(), log.ends());
                 if stable_end < saved.offsets_end.unwrap_or(0) {
@@ -203,8 +224,6 @@ pub(super) async fn choose(
                         stable_end,
                     });
                 }
-                stored_with_transactions
-                    .extend((!scan.began_earlier.is_empty()).then(|| log.name()));
                 let (log_start_offset, end_offset) = (range.log_start_offset, range.high_watermark);
                 let partition = number;
                 ends.stored.push(StoredEnd {
@@ -237,14 +256,12 @@ pub(super) async fn choose(
         topic.partitions = logs.iter().map(|log| Some(log.ends())).collect();
     }
     shorten(&mut ends.lines);
-    let names: Vec<String> = sources.iter().flat_map(|(_, logs)| logs).map(Log::name).collect();
-    let mut split = split_partitions(&scans, names);
-    // Treat all tiered partitions with transactions as split: they upload at different times, so it
-    // is unknown which records each has lost.
-    if scans.iter().filter(|scan| !scan.began_earlier.is_empty()).count() > 1 {
-        stored_with_transactions.retain(|name| !split.contains(name));
-        split.append(&mut stored_with_transactions);
-    }
+    let names = sources.iter().flat_map(|(_, logs)| logs).map(Log::name);
+    let verdicts = split_by_time(&scans).into_iter().zip(split_by_unknown_commits(&exposures));
+    let mut split: Vec<String> = names
+        .zip(verdicts)
+        .filter_map(|(name, (by_time, by_unknown))| (by_time || by_unknown).then_some(name))
+        .collect();
     if has_moment && ends.lacking.is_empty() {
         // No transaction is split, because every partition has exactly the commits of the moment.
         split.clear();
@@ -400,10 +417,19 @@ fn end_partition(log: &mut SavedLog<'_>, scan: &mut Scan, ends: &mut Ends) -> u6
     stable_end
 }
 
-/// Returns the partitions that leave out a transaction of which another partition may restore a
-/// part. A producer's epoch can cover several transactions, so the result can have partitions that
-/// are consistent.
-fn split_partitions(scans: &[Scan], names: Vec<String>) -> Vec<String> {
+/// Returns for each partition whether it may lack its part of a transaction that another one has.
+/// The producers of the commits that were never saved are unknown, so any transaction counts.
+fn split_by_unknown_commits(partitions: &[Exposure]) -> Vec<bool> {
+    let count = partitions.iter().filter(|partition| partition.has_transactions).count();
+    let is_split =
+        |own: &Exposure| own.may_lack_commits && count > usize::from(own.has_transactions);
+    partitions.iter().map(is_split).collect()
+}
+
+/// Returns for each partition whether it leaves out a saved transaction of which another partition
+/// may restore a part. A producer's epoch can cover several transactions, so a partition that is
+/// consistent can count as split.
+fn split_by_time(scans: &[Scan]) -> Vec<bool> {
     let mut kept: BTreeMap<i64, Vec<(usize, i16)>> = BTreeMap::new();
     for (index, scan) in scans.iter().enumerate() {
         for (producer_id, epoch) in &scan.kept {
@@ -416,11 +442,7 @@ fn split_partitions(scans: &[Scan], names: Vec<String>) -> Vec<String> {
             elsewhere.any(|(other, epoch)| *other != index && epoch >= dropped)
         })
     };
-    let partitions = scans.iter().zip(names).enumerate();
-    partitions
-        .filter(|(index, (scan, _))| is_split(*index, scan))
-        .map(|(_, (_, name))| name)
-        .collect()
+    scans.iter().enumerate().map(|(index, scan)| is_split(index, scan)).collect()
 }
 
 fn describe_unbounded(partitions: &[String]) -> String {
@@ -429,4 +451,31 @@ fn describe_unbounded(partitions: &[String]) -> String {
          transactions were used, the restore may show part of one, and group offsets may be ahead of their output",
         first_names(partitions)
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_commits_split_a_transaction_only_beside_another_partition_with_transactions() {
+        let [plain, whole, unsaved, partial] =
+            [(false, false), (true, false), (false, true), (true, true)].map(
+                |(has_transactions, may_lack_commits)| Exposure {
+                    has_transactions,
+                    may_lack_commits,
+                },
+            );
+        for (partitions, expected) in [
+            ([partial, plain], [false, false]),
+            ([unsaved, unsaved], [false, false]),
+            ([whole, whole], [false, false]),
+            ([whole, unsaved], [false, true]),
+            ([partial, unsaved], [false, true]),
+            ([partial, whole], [true, false]),
+            ([partial, partial], [true, true]),
+        ] {
+            assert_eq!(split_by_unknown_commits(&partitions), expected, "{partitions:?}");
+        }
+    }
 }

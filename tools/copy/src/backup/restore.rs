@@ -340,8 +340,7 @@ impl<'a> Restore<'a> {
             .extract_if(.., |(it, _)| keeps_schemas && it.settings().is_registry())
             .collect();
         let moment_ms = self.snapshot.moment_ms;
-        let mut ends =
-            ends::choose(&mut sources, self.until, moment_ms.is_some(), reporter).await?;
+        let mut ends = ends::choose(&mut sources, self.until, self.snapshot, reporter).await?;
         if let Some(earlier) = Box::pin(self.earlier_moment(storage, &ends)).await? {
             return Ok(Planned::Earlier(Box::new(earlier)));
         }
@@ -364,7 +363,7 @@ impl<'a> Restore<'a> {
         }
         if !uncut.is_empty() {
             // No timestamp reaches `i64::MAX`, so this call verifies the files and cuts nothing.
-            ends::choose(&mut uncut, Some(i64::MAX), false, reporter).await?;
+            ends::choose(&mut uncut, Some(i64::MAX), self.snapshot, reporter).await?;
             lines.push(format!(
                 "= topic {} is restored whole, so that every record has its schema",
                 registry::TOPIC
