@@ -18,9 +18,13 @@ async fn every_reader_stops_at_lost_offsets_until_they_are_discarded() {
     site.call("PUT /v1/queues/q", json!({"topics": ["t"], "lock_ms": 3_600_000})).await;
     produce(&site, 3).await;
     seal(&site).await;
+    let (_earlier_dir, earlier) = backup_dir();
+    site.run_ok(&format!("backup create {earlier}")).await;
+    let restore_in_place = format!("backup restore {earlier}");
     damage(&mut site, |frames| data_at(frames, 2).damage_payload()).await;
     let discard = await_loss(&site, 3, "offsets 2 to 3").await;
     let intact = [0, 1, 4, 5, 6, 7];
+    site.run_failing(&restore_in_place, 5, "t-0 has lost offsets 2 to 3").await;
 
     let consumed = run_on_node(&site.cluster, 0, &["consume", "t", "--no-follow"]).await;
     assert_eq!(String::from_utf8_lossy(&consumed.stdout).matches(TAG).count(), 2);
@@ -52,6 +56,9 @@ async fn every_reader_stops_at_lost_offsets_until_they_are_discarded() {
     assert_eq!(site.get("/v1/topics/t/counts").await["partitions"][0]["records"], 6);
     site.run_ok(&format!("backup create {backups}")).await;
     site.cluster.wait_until_healthy().await;
+    site.run_failing(&restore_in_place, 5, "t-0 has a gap at offset 2").await;
+    let restored = site.run_ok(&format!("backup restore {backups}")).await;
+    assert!(restored.plan_contains("has lost no records"), "{restored:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

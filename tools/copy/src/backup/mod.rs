@@ -33,6 +33,7 @@ mod diverged;
 mod earlier;
 mod ends;
 mod gap;
+mod holes;
 mod lost_schemas;
 mod merge;
 mod prefix;

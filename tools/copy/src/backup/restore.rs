@@ -9,7 +9,7 @@ use super::snapshot::{GroupOffsets, RECORDS_DIR, SavedFile, Snapshot};
 use super::tier_source::TierSource;
 use super::trimmed::Trimmed;
 use super::verify::{check_missing_files, select_snapshot, topic_names};
-use super::{earlier, lost_schemas, tier_catalog, tier_merge, tier_moments};
+use super::{earlier, holes, lost_schemas, tier_catalog, tier_merge, tier_moments};
 use crate::error::{Error, ErrorKind};
 use crate::report::Reporter;
 use crate::text::{Size, pluralize};
@@ -622,10 +622,13 @@ impl<'a> Restore<'a> {
     ) -> Result<Vec<SourceTopic>, Error> {
         let existing: BTreeMap<&str, &InventoryTopic> =
             self.inventory.topics.iter().map(|topic| (topic.name.as_str(), topic)).collect();
+        let is_same_cluster = self.inventory.cluster_id == self.snapshot.cluster_id;
+        let may_have_damage =
+            is_same_cluster && Box::pin(holes::may_have_damage(self.session.target())).await;
         let planned = stream::iter(sources).map(|(source, logs)| {
             let existing = existing.get(source.name.as_str()).copied();
             async move {
-                let planned = self.plan_topic(&source, &logs, existing).await;
+                let planned = self.plan_topic(&source, &logs, existing, may_have_damage).await;
                 let trimmed = Trimmed::find(self.session.target(), &source, &logs, existing).await;
                 (source, logs, existing, planned, trimmed)
             }
@@ -641,9 +644,13 @@ impl<'a> Restore<'a> {
                 Err(conflict) if conflict.kind == ErrorKind::Conflict => conflicts.push(conflict),
                 Err(failure) => return Err(failure),
                 Ok(None) => {
+                    // In a compacted range, a discarded record looks like a superseded one.
+                    let is_compacted = source.settings().cleaning().is_some();
+                    let state =
+                        if is_compacted { "is left as it is" } else { "has lost no records" };
                     plan.lines.push(trimmed.unwrap_or_else(|| {
                         format!(
-                            "= topic {} is the topic that was backed up, and has lost no records",
+                            "= topic {} is the topic that was backed up, and {state}",
                             source.name
                         )
                     }));
@@ -672,6 +679,7 @@ impl<'a> Restore<'a> {
         source: &SourceTopic,
         logs: &[SavedLog<'_>],
         existing: Option<&InventoryTopic>,
+        may_have_damage: bool,
     ) -> Result<Option<TopicPlan>, Error> {
         let target = self.session.target();
         let options = self.options;
@@ -692,6 +700,9 @@ impl<'a> Restore<'a> {
         }
         if let Some(existing) = existing {
             tiering::check_no_losses(target, source, logs, existing).await?;
+            if existing.id == source.id {
+                Box::pin(holes::check(target, source, logs, may_have_damage)).await?;
+            }
         }
         if is_intact {
             return Ok(None);

@@ -105,7 +105,7 @@ pub(crate) async fn check_no_losses(
     Ok(())
 }
 
-/// Fails if a copy lacks a record below `end` although it has later ones.
+/// Fails if a copy lacks a record below `end` that retention and compaction cannot have removed.
 pub(crate) async fn check_no_gaps(
     source: &SourceTopic,
     log: &impl Log,
@@ -118,6 +118,7 @@ pub(crate) async fn check_no_gaps(
     let mut copies = Cursor::new(copy, offsets);
     while let Some((offset, _)) = originals.next().await? {
         if copies.seek(offset).await?.is_none()
+            && held.compaction_decided.compacted_below <= offset
             && copy.history().await?.ends.log_start_offset <= offset
         {
             return Err(cannot_fill(source, log, &format!("has a gap at offset {offset}")));
@@ -127,7 +128,7 @@ pub(crate) async fn check_no_gaps(
     Ok(())
 }
 
-fn cannot_fill(source: &SourceTopic, log: &impl Log, problem: &str) -> Error {
+pub(crate) fn cannot_fill(source: &SourceTopic, log: &impl Log, problem: &str) -> Error {
     let message = format!(
         "{} {problem}, and a restore cannot put records back into the middle of a partition",
         log.name()
