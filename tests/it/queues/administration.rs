@@ -51,6 +51,7 @@ async fn a_reset_or_a_deletion_forgets_the_progress_and_ends_old_receipts() {
         (json!({"to": "earliest", "topic": "t"}), 0),
         (json!({"timestamp": now + 1}), 1),
         (json!({"timestamp": now + 9}), 3),
+        (json!({"timestamp": "1970-01-01T00:00:01Z"}), 0),
         (offset(2), 2),
         (offset(99), 3),
     ] {

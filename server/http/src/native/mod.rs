@@ -40,6 +40,7 @@ mod stream_retry;
 mod tail;
 mod tickets;
 mod tiering;
+mod time;
 mod topic;
 mod topic_health;
 mod topics;

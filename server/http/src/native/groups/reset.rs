@@ -7,12 +7,13 @@ use crate::extract::document::JsonBody;
 use crate::extract::{GroupPath, QueryParams};
 use crate::native::guard::{GuardParams, Guarded};
 use crate::native::held_back::HeldBack;
+use crate::native::time::Time;
 use crate::records::{check_selection_size, topic_partition, topic_partitions};
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
 use protocol::api::{PlaceView, ResetRow};
-use protocol::{InvalidValue, TopicName, timestamp};
+use protocol::{InvalidValue, TopicName};
 use serde::{Deserialize, Serialize};
 use server_broker::{GuardedChange, NewStarts, ResetOffsets, ResetTo};
 use server_core::error::{Error, ErrorKind};
@@ -60,16 +61,6 @@ enum Target {
     Previewed(Vec<ResetRow>),
 }
 
-/// A time as a number or as text.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
-#[serde(untagged)]
-enum Time {
-    /// Milliseconds since the Unix epoch.
-    Ms(i64),
-    /// An RFC 3339 timestamp.
-    Text(String),
-}
-
 /// The result of a reset or of a dry run.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct ResetDone {
@@ -99,15 +90,7 @@ impl Target {
             Self::Offset(offset) => ResetTo::Offset(offset),
             Self::Shift(records) => ResetTo::Shift(records),
             Self::Last(records) => ResetTo::Last(records),
-            Self::Timestamp(Time::Ms(ms)) => ResetTo::Timestamp(
-                timestamp::check_millis(ms)
-                    .map_err(|reason| invalid(format!("timestamp {ms}: {reason}")))?,
-            ),
-            Self::Timestamp(Time::Text(text)) => {
-                let ms = timestamp::parse(&text)
-                    .map_err(|reason| invalid(format!("timestamp {text:?}: {reason}")))?;
-                ResetTo::Timestamp(ms)
-            }
+            Self::Timestamp(time) => ResetTo::Timestamp(time.to_millis()?),
             Self::Duration(text) => {
                 let duration = parse_duration(&text).ok_or_else(|| {
                     invalid(format!("duration {text:?}: not an ISO 8601 duration like PT1H30M"))

@@ -7,12 +7,13 @@ use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::extract::{QueryParams, QueuePath};
 use crate::native::guard::{GuardParams, Guarded};
+use crate::native::time::Time;
 use crate::native::topic::TimeParams;
 use crate::records::topic_partition;
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
-use protocol::{PartitionId, TopicName, TopicPartition, timestamp};
+use protocol::{PartitionId, TopicName, TopicPartition};
 use serde::{Deserialize, Serialize};
 use server_broker::{FetchFrom, GuardedChange, QueueEdit};
 use server_core::error::{Error, ErrorKind};
@@ -48,8 +49,8 @@ pub(super) struct QueueOffset {
 pub(super) struct QueueReset {
     /// Start at this end of each partition.
     to: Option<QueueStart>,
-    /// Start at the first record at or after this time, in milliseconds since the Unix epoch.
-    timestamp: Option<i64>,
+    /// Start at the first record at or after this time.
+    timestamp: Option<Time>,
     /// Limits `to` or `timestamp` to one topic.
     topic: Option<String>,
     /// Start at these offsets. Other partitions do not change.
@@ -102,12 +103,9 @@ pub(super) fn positions(offsets: &[QueueOffset]) -> Result<Positions, Error> {
 
 impl QueueReset {
     fn positions(&self, image: &Image, queue: &Queue) -> Result<Positions, Error> {
-        let from = match (self.to, self.timestamp, &self.offsets) {
+        let from = match (self.to, &self.timestamp, &self.offsets) {
             (Some(start), None, None) => start.into(),
-            (None, Some(ms), None) => FetchFrom::Timestamp(
-                timestamp::check_millis(ms)
-                    .map_err(|reason| invalid(&format!("timestamp {ms}: {reason}")))?,
-            ),
+            (None, Some(time), None) => FetchFrom::Timestamp(time.to_millis()?),
             (None, None, Some(offsets)) if self.topic.is_none() => return positions(offsets),
             _ => {
                 return Err(invalid(
