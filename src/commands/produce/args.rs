@@ -54,7 +54,7 @@ pub(crate) struct ProduceArgs {
     /// The format of the input [default: text, or json-values for JSON that spans several lines]
     #[arg(long, value_enum)]
     input: Option<InputArg>,
-    /// The character encoding of the input, such as utf-16 or windows-1252; records are sent as
+    /// The character encoding of the input, such as utf-16le or windows-1252; records are sent as
     /// UTF-8
     #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
     pub(super) encoding: Option<&'static Encoding>,
@@ -305,8 +305,13 @@ fn usage(message: impl Into<String>) -> Failure {
 
 /// Parses a label of the WHATWG Encoding Standard.
 fn parse_encoding(label: &str) -> Result<&'static Encoding, &'static str> {
+    // The standard takes this label for little-endian, which would garble big-endian input. As with
+    // UTF-8, a byte order mark selects the order, and UTF-16 without one fails for its NUL bytes.
+    if label.eq_ignore_ascii_case("utf-16") {
+        return Ok(encoding_rs::UTF_8);
+    }
     Encoding::for_label_no_replacement(label.as_bytes())
-        .ok_or("expected an encoding, such as utf-8, utf-16 or windows-1252")
+        .ok_or("expected an encoding, such as utf-8, utf-16le or windows-1252")
 }
 
 fn parse_separator(text: &str) -> Result<String, String> {
