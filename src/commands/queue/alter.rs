@@ -70,8 +70,11 @@ pub(super) async fn run(
         client.queue(name).alter_topics(added, removed, changes).await
     };
     let impact = client.preview(alter).await?;
-    let question = format!("Forget the progress of {name} in {}?", removed.join(", "));
-    let prompt = if removed.is_empty() { Prompt::IfLossy } else { Prompt::Always };
+    let (prompt, question) = if removed.is_empty() {
+        (Prompt::IfLossy, format!("Change the queue {name}?"))
+    } else {
+        (Prompt::Always, format!("Forget the progress of {name} in {}?", removed.join(", ")))
+    };
     if !guard.review(std::slice::from_ref(&impact), (prompt, &question), output).await? {
         return Ok(Exit::Done);
     }
