@@ -5,7 +5,7 @@ import ssl
 from contextlib import suppress
 from pathlib import Path
 
-import httpx
+import httpx2
 
 MIB = 1 << 20
 GROWTH_MAX = 1.1
@@ -43,11 +43,11 @@ class Metrics:
         login = ottla.client_settings
         self.url, self.samples = f"https://{ottla.nodes[0]['http']}/metrics", []
         authority = ssl.create_default_context(cafile=login["ssl.ca.location"])
-        self.client = httpx.Client(verify=authority, auth=(login["sasl.username"], login["sasl.password"]), trust_env=False)
+        self.client = httpx2.Client(verify=authority, auth=(login["sasl.username"], login["sasl.password"]), trust_env=False)
 
     def sample(self):
         # The node may be paused.
-        with suppress(httpx.HTTPError):
+        with suppress(httpx2.HTTPError):
             text = self.client.get(self.url).raise_for_status().text
             self.samples.append({name: float(value) for name, value in re.findall(r"^(ottla_\S+) (\S+)$", text, re.MULTILINE)})
 

@@ -15,7 +15,7 @@ from harness.judge import latest_values
 from harness.processes import DEADLINE, until
 from harness.steps import assert_equal
 from harness.writer import TransactionalWriter, Writer
-from httpx import TransportError
+from httpx2 import TransportError
 
 PARTITIONS = 3
 SMALL_SEGMENTS = {"segment.bytes": "65536", "segment.ms": "20000"}

@@ -12,7 +12,7 @@ import random
 import sys
 import uuid
 
-import httpx
+import httpx2
 from confluent_kafka import Producer
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.serialization import MessageField, SerializationContext
@@ -27,7 +27,7 @@ class Topic:
 
     def __init__(self, url, kafka):
         self.name = f"generated-{uuid.uuid4()}"
-        self.http = httpx.Client(base_url=url, timeout=DEADLINE)
+        self.http = httpx2.Client(base_url=url, timeout=DEADLINE)
         self.http.put(f"/v1/topics/{self.name}", json={"partitions": 1}).raise_for_status()
         self.path = f"/v1/topics/{self.name}/records"
         self.producer = Producer({"bootstrap.servers": kafka})

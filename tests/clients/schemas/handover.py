@@ -11,7 +11,7 @@ import sys
 import time
 from pathlib import Path
 
-import httpx
+import httpx2
 
 sys.path.append(str(Path(__file__).resolve().parents[3] / "benches"))
 from launcher import demo, free_port, running
@@ -34,11 +34,11 @@ def karapace(kafka, topic):
         "KARAPACE_LOG_LEVEL": "ERROR",
     }
     with running(KARAPACE, env=os.environ | settings) as process:
-        client = httpx.Client(base_url=f"http://127.0.0.1:{port}", timeout=DEADLINE)
+        client = httpx2.Client(base_url=f"http://127.0.0.1:{port}", timeout=DEADLINE)
         end = time.monotonic() + DEADLINE
         while True:
             assert process.poll() is None and time.monotonic() < end, "Karapace did not start"
-            with contextlib.suppress(httpx.TransportError):
+            with contextlib.suppress(httpx2.TransportError):
                 if client.get("/master_available").json().get("master_available"):
                     break
             time.sleep(0.5)
@@ -102,7 +102,7 @@ def contents(registry):
 
 def main(node):
     url = f"http://{node['http']}"
-    ottla = httpx.Client(base_url=url, timeout=DEADLINE)
+    ottla = httpx2.Client(base_url=url, timeout=DEADLINE)
 
     def set_built_in(value):
         call(ottla, "PATCH", "/v1/topics/_schemas/config", {"schema.registry.builtin": value})

@@ -23,7 +23,7 @@ import time
 import uuid
 from pathlib import Path
 
-import httpx
+import httpx2
 from confluent_kafka import Producer
 from confluent_kafka.schema_registry import (
     Schema,
@@ -59,9 +59,9 @@ def start_proxy(stack, work, target):
 
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
-            response = httpx.Response(401)
+            response = httpx2.Response(401)
             if self.headers["Authorization"] == f"Basic {base64.b64encode(CREDENTIALS.encode()).decode()}":
-                response = httpx.get(target + self.path, headers={"Accept": self.headers["Accept"]}, timeout=DEADLINE)
+                response = httpx2.get(target + self.path, headers={"Accept": self.headers["Accept"]}, timeout=DEADLINE)
             self.send_response(response.status_code)
             self.send_header("Content-Length", str(len(response.content)))
             self.end_headers()
@@ -98,8 +98,8 @@ def start_registry(stack, work, port, url, kafka):
 
     def accepts_a_schema():
         assert registry.poll() is None, "the registry exited"
-        with contextlib.suppress(httpx.TransportError):
-            return httpx.post(f"{url}/subjects/ready/versions", json={"schema": '"int"'}).is_success
+        with contextlib.suppress(httpx2.TransportError):
+            return httpx2.post(f"{url}/subjects/ready/versions", json={"schema": '"int"'}).is_success
 
     wait_until(accepts_a_schema)
     return registry
@@ -131,7 +131,7 @@ class Cluster:
         assert self.producer.flush(DEADLINE) == 0
 
         def registry_responds_in_time():
-            page = httpx.get(f"http://{self.http}/v1/topics/{topic}/records?decode=schema", timeout=DEADLINE).json()
+            page = httpx2.get(f"http://{self.http}/v1/topics/{topic}/records?decode=schema", timeout=DEADLINE).json()
             schema = page["records"][0]["value_schema"]
             return "did not respond" not in schema.get("error", "") and schema
 
@@ -198,11 +198,11 @@ def main(stack):
     protobuf(cluster, client, work)
     json_schema(cluster, client)
     if KIND == "karapace":
-        expected = httpx.get(f"{url}/schemas/ids/2").json()
+        expected = httpx2.get(f"{url}/schemas/ids/2").json()
         registry.terminate()
         registry.wait()
         start_registry(stack, work, port, url, node["kafka"])
-        assert httpx.get(f"{url}/schemas/ids/2").json() == expected
+        assert httpx2.get(f"{url}/schemas/ids/2").json() == expected
         assert "shop.Order" in cluster.ottla("consume", "_schemas", "--no-follow")
         print("schemas: storage")
 
