@@ -61,10 +61,16 @@ class App(Process):
         super().stop()
 
 
-def create(cluster, partitions=1):
-    """Creates an input topic, an output topic, and a queue on the input."""
+def create_topics(cluster, partitions=1):
+    """Creates an input topic and an output topic. Without a queue, a Kafka client may trim or delete them."""
     name = cluster.new_topic(partitions)
     cluster.create(f"{name}-out", partitions)
+    return name
+
+
+def create(cluster, partitions=1):
+    """Creates an input topic, an output topic, and a queue on the input."""
+    name = create_topics(cluster, partitions)
     cluster.api("PUT", f"/v1/queues/{name}", {"topics": [name], "backoff_ms": 0, "deliveries_max": 100})
     return name
 
@@ -294,7 +300,7 @@ def a_replaced_process_stores_nothing(cluster):
 
 
 def a_recreated_topic_is_read_from_its_start(cluster):
-    name = create(cluster)
+    name = create_topics(cluster)
     cluster.append(name, ["old", "wait"])
     with App(cluster.urls, "consume", name) as consumer, App(cluster.urls, "transform", name) as copier:
         for app in (consumer, copier):
@@ -308,7 +314,7 @@ def a_recreated_topic_is_read_from_its_start(cluster):
 
 
 def missed_records_are_reported_once(cluster):
-    name = create(cluster)
+    name = create_topics(cluster)
     cluster.append(name, "a")
     roles = ("consume", "transform")
     for role in roles:
