@@ -157,7 +157,8 @@ async fn churn(node: &Client, round: u64) {
         (format!("PUT /v1/groups/{name}/offsets"), offsets),
         (format!("DELETE /v1/groups/{name}"), Value::Null),
         (format!("PUT /v1/queues/q-{name}"), json!({"topics": ["events"], "start": "earliest"})),
-        (format!("POST /v1/queues/q-{name}/receive"), json!({"max": 1})),
+        // Without a wait, a receive that finds no leader fails at once.
+        (format!("POST /v1/queues/q-{name}/receive"), json!({"max": 1, "wait_ms": 20_000})),
         (format!("DELETE /v1/queues/q-{name}?accept_loss=true"), Value::Null),
         (format!("DELETE /v1/topics/{name}"), Value::Null),
     ] {
