@@ -305,10 +305,10 @@ fn usage(message: impl Into<String>) -> Failure {
 
 /// Parses a label of the WHATWG Encoding Standard.
 fn parse_encoding(label: &str) -> Result<&'static Encoding, &'static str> {
-    // The standard takes this label for little-endian, which would garble big-endian input. As with
-    // UTF-8, a byte order mark selects the order, and UTF-16 without one fails for its NUL bytes.
+    // The standard takes this label for little-endian, which would garble big-endian input.
+    // `REPLACEMENT` decodes nothing, so only a byte order mark can select the order.
     if label.eq_ignore_ascii_case("utf-16") {
-        return Ok(encoding_rs::UTF_8);
+        return Ok(encoding_rs::REPLACEMENT);
     }
     Encoding::for_label_no_replacement(label.as_bytes())
         .ok_or("expected an encoding, such as utf-8, utf-16le or windows-1252")

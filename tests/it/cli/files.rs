@@ -69,8 +69,11 @@ fn produce_reads_every_format_however_it_was_saved() {
     topic.assert_stores("-K :", "k:v\r\n\r\n", "k=v\n");
     topic.assert_stores("--encoding utf-16le", b"\xe9\0\n\0b\0", "=é\n=b\n");
     topic.assert_stores("--encoding utf-16", b"\xfe\xff\0\xe9\0\n\0b", "=é\n=b\n");
-    let (code, error, records) = topic.produce_file("--encoding utf-16", b"\0a\0\n\0b");
-    assert!(code != 0 && records.is_empty() && error.contains("utf-16be"), "{error}");
+    // The second input is two Chinese characters, without a NUL byte.
+    for unmarked in [b"\0a\0\n", b"\x4e\x2d\x65\x87"] {
+        let (code, error, records) = topic.produce_file("--encoding utf-16", unmarked);
+        assert!(code != 0 && records.is_empty() && error.contains("utf-16be"), "{error}");
+    }
     topic.assert_stores("--input binary", b"\x1f\x8b\x08\0\r\n", b"=\x1f\x8b\x08\0\r\n");
     let (code, notes, records) = topic.produce_file("", b"a\ncaf\xe9\n");
     assert_eq!((code, &records[..]), (0, &b"=a\n=caf\xe9\n"[..]));

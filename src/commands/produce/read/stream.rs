@@ -124,6 +124,10 @@ impl Stream {
             self.peek(|start| start.len() >= MARK.len() || start.iter().any(u8::is_ascii))?;
         let (encoding, mark_len) =
             Encoding::for_bom(start).unwrap_or((declared.unwrap_or(UTF_8), 0));
+        if encoding == encoding_rs::REPLACEMENT && !start.is_empty() {
+            let message = "the input has no byte order mark; pass --encoding utf-16le or utf-16be";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+        }
         self.read_exact(&mut vec![0; mark_len])?;
         if encoding == UTF_8 {
             return Ok(self);
