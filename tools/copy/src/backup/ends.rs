@@ -98,7 +98,7 @@ impl StoredEnd {
 
 /// What is known about the transactions of a partition, beyond the records that are restored.
 #[derive(Debug, Clone, Copy)]
-struct Exposure {
+struct CommitCoverage {
     has_transactions: bool,
     /// Whether the source may have had commits that the files lack. That is always so in a tier
     /// location, to which partitions upload at different times.
@@ -194,7 +194,7 @@ pub(super) async fn choose(
     let mut ends = Ends::default();
     let mut scans = scan(sources, until, &mut ends.schemas, reporter).await?;
     let mut unbounded = Vec::new();
-    let mut exposures = Vec::new();
+    let mut coverages = Vec::new();
     let mut remaining = scans.iter_mut();
     for (topic, logs) in sources.iter_mut() {
         for ((number, log), scan) in (0..).zip(logs.iter_mut()).zip(remaining.by_ref()) {
@@ -208,9 +208,9 @@ pub(super) async fn choose(
             let commits_end = saved.transactions.as_ref().map_or(0, |saved| saved.commits_end);
             // A partition that read no records has not updated `commits_end`. The backup has a
             // caveat if its final check found commits among the records that it left out.
-            let doubted_end = saved.offsets_end.filter(|_| !snapshot.caveats.is_empty());
-            let lacks_commits = stable_end < commits_end.max(doubted_end.unwrap_or(0));
-            exposures.push(Exposure {
+            let left_out_end = saved.offsets_end.filter(|_| !snapshot.caveats.is_empty());
+            let lacks_commits = stable_end < commits_end.max(left_out_end.unwrap_or(0));
+            coverages.push(CommitCoverage {
                 has_transactions: commits_end > 0 || !scan.began_earlier.is_empty(),
                 may_lack_commits: log.is_in_location()
                     || (!has_moment && scan.limit.is_none() && lacks_commits),
@@ -257,7 +257,7 @@ pub(super) async fn choose(
     }
     shorten(&mut ends.lines);
     let names = sources.iter().flat_map(|(_, logs)| logs).map(Log::name);
-    let verdicts = split_by_time(&scans).into_iter().zip(split_by_unknown_commits(&exposures));
+    let verdicts = split_by_time(&scans).into_iter().zip(split_by_unknown_commits(&coverages));
     let mut split: Vec<String> = names
         .zip(verdicts)
         .filter_map(|(name, (by_time, by_unknown))| (by_time || by_unknown).then_some(name))
@@ -419,10 +419,10 @@ fn end_partition(log: &mut SavedLog<'_>, scan: &mut Scan, ends: &mut Ends) -> u6
 
 /// Returns for each partition whether it may lack its part of a transaction that another one has.
 /// The producers of the commits that were never saved are unknown, so any transaction counts.
-fn split_by_unknown_commits(partitions: &[Exposure]) -> Vec<bool> {
+fn split_by_unknown_commits(partitions: &[CommitCoverage]) -> Vec<bool> {
     let count = partitions.iter().filter(|partition| partition.has_transactions).count();
     let is_split =
-        |own: &Exposure| own.may_lack_commits && count > usize::from(own.has_transactions);
+        |own: &CommitCoverage| own.may_lack_commits && count > usize::from(own.has_transactions);
     partitions.iter().map(is_split).collect()
 }
 
@@ -461,7 +461,7 @@ mod tests {
     fn unknown_commits_split_a_transaction_only_beside_another_partition_with_transactions() {
         let [plain, whole, unsaved, partial] =
             [(false, false), (true, false), (false, true), (true, true)].map(
-                |(has_transactions, may_lack_commits)| Exposure {
+                |(has_transactions, may_lack_commits)| CommitCoverage {
                     has_transactions,
                     may_lack_commits,
                 },
