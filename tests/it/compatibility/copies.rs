@@ -72,9 +72,18 @@ async fn assert_copies_continue(release: &str, level: u32) {
     );
     source.run_ok(&format!("backup verify {location}")).await;
     let has_level_five = level >= 5;
-    // Such a backup records that it ends inside a transaction, which holds the offsets of groups
-    // back.
-    let flags = if has_level_five { "--latest-offsets billing" } else { "" };
+    let has_transactions = source.topic("ledger").await.is_some();
+    let flags = if has_level_five {
+        // Such a backup records that it ends inside a transaction, which holds the offsets of
+        // groups back.
+        "--latest-offsets billing"
+    } else if has_transactions {
+        let restore = format!("backup restore {location}");
+        fresh.run_failing(&restore, 5, "no transaction boundaries").await;
+        "--accept-loss transactions"
+    } else {
+        ""
+    };
     let restored = fresh.run_ok(&format!("backup restore {location} {flags}")).await;
     for topic in ["orders", "table"] {
         let original = source.topic(topic).await.unwrap();
@@ -82,7 +91,6 @@ async fn assert_copies_continue(release: &str, level: u32) {
         assert_eq!(copy.content(), original.content(), "{topic}");
     }
     assert_eq!(fresh.topic("orders").await.unwrap().groups[&("billing".into(), 0)].0, 3);
-    let has_transactions = source.topic("ledger").await.is_some();
     let lacks_boundaries = restored.plan_contains("no transaction boundaries");
     assert_eq!(lacks_boundaries, has_transactions && !has_level_five);
     if has_level_five {

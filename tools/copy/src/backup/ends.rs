@@ -271,7 +271,11 @@ pub(super) async fn choose(
         ends.lines.push(format!("! {reason}"));
     }
     ends.lines.extend(ends.describe_compacted().map(|reason| format!("! {reason}")));
-    ends.lines.extend((!unbounded.is_empty()).then(|| describe_unbounded(&unbounded)));
+    if !unbounded.is_empty() {
+        let reason = describe_unbounded(&unbounded);
+        ends.lines.push(format!("! {reason}"));
+        ends.split.get_or_insert(reason);
+    }
     if planted!(OffsetsAheadOfOutput) {
         ends.lacking.clear();
     }
@@ -447,8 +451,8 @@ fn split_by_time(scans: &[Scan]) -> Vec<bool> {
 
 fn describe_unbounded(partitions: &[String]) -> String {
     format!(
-        "! the backup has no transaction boundaries for {}, because an earlier release wrote or served it; if \
-         transactions were used, the restore may show part of one, and group offsets may be ahead of their output",
+        "an earlier release saved no transaction boundaries for {}, so the restore may show part of a transaction \
+         or leave group offsets ahead of their output",
         first_names(partitions)
     )
 }
