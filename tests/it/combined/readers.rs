@@ -169,12 +169,18 @@ impl World {
             && (at == OUTPUT || !self.has(Feature::Queues));
         // A copy that ends inside a long chain of transactions aborts the unfinished ones.
         let is_cut = history["transactions"]["cut"].is_object();
+        // A restore aborts the open transactions, so its compaction reaches the commits after them.
+        let may_be_compacted = |write: &Write| {
+            log.may_be_compacted(write)
+                || (subject.copy == Some(Rewrite::Restore)
+                    && self.model.without_open_transactions().logs[&at].may_be_compacted(write))
+        };
         for write in &absent {
             let may_be_absent = match write.fate {
                 Fate::Open => subject.copy.is_some(),
                 Fate::Aborted => !keeps_aborted,
                 Fate::Committed => {
-                    log.may_be_compacted(write) || (is_cut && write.transaction.is_some())
+                    may_be_compacted(write) || (is_cut && write.transaction.is_some())
                 }
             };
             assert!(
