@@ -109,3 +109,31 @@ async fn a_single_pass_ends_at_an_open_transaction_which_prevents_promotion() {
     target.run_ok(&promote).await;
     assert_copied(&source, &target, "t").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mirror_aborts_a_transaction_whose_marker_was_repacked_away() {
+    let (source, target) = Site::pair().await;
+    source.run_ok("topic create t -p 1 -c segment.ms=1").await;
+    let mut producer = source.transactional_producer("app").await;
+    producer.produce("t", 0, &["aborted"]).await;
+    source.produce("t", 0, "k=plain").await;
+    let mirror = target.spawn(&source.mirror_command(""));
+    target.wait_for_end_offset("t", 0, 2).await;
+    assert_eq!(mirror.terminate().await, Some(0));
+
+    producer.produce("t", 0, &["aborted too"]).await;
+    producer.abort().await;
+    producer.produce("t", 0, &["committed"]).await;
+    producer.commit().await;
+    source.wait_for_stable_offset(6).await;
+    // A topic that a queue reads is repacked.
+    source.run_ok("queue create q -t t").await;
+    eventually("the log is repacked", async || {
+        let path = "/v1/topics/t/partitions/0/records?offset=0&isolation=uncommitted";
+        (!source.get(path).await["records"].to_string().contains("aborted")).then_some(())
+    })
+    .await;
+
+    target.run_ok(&source.mirror_command("--once")).await;
+    assert_eq!(target.visible("t", 0).await, "plain committed");
+}

@@ -1,7 +1,9 @@
 //! Ends the transactions of which a copy has some records, when the source has no marker for them.
 //!
-//! Compaction and retention remove markers, and backups and Kafka sources hide those of aborts. The
-//! copy may have got a transaction while it was open, so a missing marker does not imply a commit.
+//! Compaction and retention remove markers. Repacks remove those of aborts, and backups and Kafka
+//! sources hide them. The copy may have got a transaction while it was open, so a missing marker
+//! does not imply a commit.
+//!
 //! A transaction has committed if the source still shows one of its copied records. All others are
 //! aborted in the copy, which hides nothing that the source has.
 //!
@@ -14,7 +16,7 @@ use crate::error::{Error, ErrorKind};
 use planted::planted;
 use protocol::api::TransactionSpans;
 use protocol::batch::{Decision, RecordBatch};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// The markers that a copy has yet to write.
@@ -24,6 +26,27 @@ pub(super) struct LostMarkers {
     pending: BTreeMap<i64, (i16, Decision)>,
     /// Whether a marker has taken an offset, which may have been that of another one.
     has_taken_offset: bool,
+}
+
+/// Returns whether `range` has an empty offset before each `unfinished` transaction has ended
+/// there. A marker that was removed leaves such an offset.
+pub(super) fn may_be_missing(
+    unfinished: &TransactionSpans,
+    batches: &[RecordBatch],
+    range: Range<u64>,
+) -> bool {
+    let mut waiting: BTreeSet<i64> = unfinished.open().keys().copied().collect();
+    let mut offset = range.start;
+    for batch in batches.iter().filter(|batch| batch.record_count() > 0) {
+        if span(batch).start > offset {
+            break;
+        }
+        if batch.is_control() {
+            waiting.remove(&batch.producer_id());
+        }
+        offset = offset.max(span(batch).end);
+    }
+    !waiting.is_empty() && offset < range.end
 }
 
 /// Decides the `unfinished` transactions of a copy that ends at `end`, at or below the last stable
@@ -160,6 +183,30 @@ mod tests {
             (symbol != '-').then(|| batch.with_base_offset(offset))
         };
         (0..).zip(log.chars()).filter_map(batch).collect()
+    }
+
+    #[test]
+    fn a_marker_may_be_missing_only_at_an_empty_offset_before_the_transaction_ends() {
+        let mut unfinished = TransactionSpans::default();
+        unfinished.write(1, 0, 0);
+        for (log, marker_at, expected) in [
+            ("p12", None, false),
+            ("p-1", None, true),
+            ("1p-", None, true),
+            ("1--p", Some(1), false),
+            ("1--p", Some(2), true),
+        ] {
+            let mut batches = batches(log);
+            let marker = |at| RecordBatch::marker(1, 0, Decision::Commit, -1).with_base_offset(at);
+            batches.extend(marker_at.map(marker));
+            batches.sort_by_key(RecordBatch::base_offset);
+            let range = 0..log.len().try_into().unwrap();
+            assert_eq!(
+                may_be_missing(&unfinished, &batches, range),
+                expected,
+                "{log} {marker_at:?}"
+            );
+        }
     }
 
     #[test]

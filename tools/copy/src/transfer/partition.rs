@@ -301,9 +301,14 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
     ) -> Result<Option<String>, Error> {
         let from = self.state.end;
         let are_removed = page.may_lack_markers(from);
-        // An earlier mirror may have copied part of an aborted transaction, whose records and
-        // marker this source hides.
-        let may_hide_aborts = self.lost_markers.is_none() && page.undecided_from.is_none();
+        let may_hide_aborts = if page.undecided_from.is_some() {
+            // This read returns abort markers, except those that a repack has removed.
+            lost_markers::may_be_missing(&self.state.unfinished, &page.batches, from..page.next)
+        } else {
+            // An earlier mirror may have copied part of an aborted transaction, whose records and
+            // marker this source hides.
+            self.lost_markers.is_none()
+        };
         if self.state.unfinished.is_empty() {
             self.lost_markers = Some(LostMarkers::default());
             return Ok(None);
