@@ -4,6 +4,7 @@
 use super::Feature;
 use super::consumers::{history, log_start};
 use super::copier::COPIER;
+use super::keyed::KEYED;
 use super::model::{At, Fate, Log, Model, Page, Write};
 use super::readers::Subject;
 use super::rewrites::Rewrite;
@@ -55,7 +56,7 @@ impl World {
     pub async fn restore(&mut self, until: Option<i64>) {
         self.note(format!("restore until {until:?}"));
         let (target, dir) = self.restored.as_ref().unwrap();
-        for topic in TOPICS.into_iter().chain(["dead"]) {
+        for topic in TOPICS.into_iter().chain(["dead", KEYED.0]) {
             let (status, body) = target
                 .send(&format!("DELETE /v1/topics/{topic}?accept_loss=true"), Value::Null)
                 .await;
@@ -250,10 +251,14 @@ impl World {
                 let end =
                     if is_complete { u64::MAX } else { page.offsets().pop_last().unwrap_or(0) };
                 // An earlier moment lacks the transactions that were open then.
-                let is_cut = history(target, *at).await["transactions"]["cut"].is_object();
+                let history = history(target, *at).await;
+                let is_cut = history["transactions"]["cut"].is_object();
                 let mut required = log.clone();
                 required.writes.retain(|it| !is_cut || until.is_none() || it.transaction.is_none());
-                required.check_complete(&page, end).or_else(|_| log.check_complete(&page, end))?;
+                required
+                    .check_complete(&page, end)
+                    .or_else(|_| log.check_complete(&page, end))
+                    .map_err(|difference| format!("{difference}; the copy has {history}"))?;
                 assert_whole_transactions(*at, log, &page);
                 Ok(())
             })

@@ -8,7 +8,7 @@ use crate::http::key_window::KEYS;
 use futures::{StreamExt, stream};
 use serde_json::{Value, json};
 
-const KEYED: At = ("keyed", 0);
+pub const KEYED: At = ("keyed", 0);
 const LINE: &str = "POST topics/keyed/records";
 const IN_FLIGHT: usize = 128;
 

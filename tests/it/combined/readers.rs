@@ -164,8 +164,10 @@ impl World {
                 && !offsets.contains(&write.offset)
         };
         let absent: Vec<&Write> = log.writes.iter().filter(is_absent).collect();
+        // Repacking removes aborted records, and follows compaction, claimed keys and queues.
         let keeps_aborted = subject.copy.is_none()
             && !log.cleanup.is_compacted
+            && !self.has_claimed_keys(at.0)
             && (at == OUTPUT || !self.has(Feature::Queues));
         // A copy that ends inside a long chain of transactions aborts the unfinished ones.
         let is_cut = history["transactions"]["cut"].is_object();

@@ -146,6 +146,12 @@ impl World {
         self.writers.requests.push(SentRequest { topic, line, key, body, offset });
     }
 
+    /// Returns whether a request may have claimed its idempotency key in a partition of `topic`.
+    pub fn has_claimed_keys(&self, topic: &str) -> bool {
+        let line = format!("POST topics/{topic}/records");
+        self.writers.requests.iter().any(|request| request.line == line)
+    }
+
     /// Repeats an earlier request, whose records may have been compacted or moved since.
     pub async fn repeat_request(&mut self) {
         self.repeat_archived_request().await;
