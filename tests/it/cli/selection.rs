@@ -121,7 +121,7 @@ fn consume_reads_more_partitions_than_a_broker_allows_requests() {
     demo.stdout_of(&words("topic create wide -p 3200 --timeout 5m"));
     let mut lines: Vec<String> = (0..5000).map(|key| format!(r#"{{"k":"{key}"}}"#)).collect();
     lines.sort();
-    produce_lines(&demo, "wide --key-field k", &lines.join("\n"));
+    produce_lines(&demo, "wide --key-field k --timeout 5m", &lines.join("\n"));
     assert_eq!(sorted_lines(&demo, "consume wide -o earliest --no-follow"), lines);
     assert_eq!(sorted_lines(&demo, "consume wide -g all -o earliest --no-follow"), lines);
     assert_eq!(demo.stdout_of(&words("consume wide -g all -o earliest --no-follow")), "");
