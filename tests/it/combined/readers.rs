@@ -164,7 +164,7 @@ impl World {
                 && !offsets.contains(&write.offset)
         };
         let absent: Vec<&Write> = log.writes.iter().filter(is_absent).collect();
-        // Repacking removes aborted records, and follows compaction, claimed keys and queues.
+        // Repacking removes aborted records. Compaction, claimed keys and queues each cause it.
         let keeps_aborted = subject.copy.is_none()
             && !log.cleanup.is_compacted
             && !self.has_claimed_keys(at.0)

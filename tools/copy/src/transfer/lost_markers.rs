@@ -28,8 +28,8 @@ pub(super) struct LostMarkers {
     has_taken_offset: bool,
 }
 
-/// Returns whether `range` has an empty offset before each `unfinished` transaction has ended
-/// there. A marker that was removed leaves such an offset.
+/// Returns whether the marker of an `unfinished` transaction may have been removed from `range`.
+/// That leaves an empty offset before the next marker of its producer.
 pub(super) fn may_be_missing(
     unfinished: &TransactionSpans,
     batches: &[RecordBatch],
