@@ -2,7 +2,7 @@
 
 use super::contents::{self, append};
 use super::deployment::{Binary, Deployment, Layout, TIER_DIR, release_dir};
-use super::{interface, level_five, level_seven, level_six};
+use super::{interface, level_eight, level_five, level_seven, level_six};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -88,6 +88,9 @@ async fn write_data(release: &str, binary: Binary, layout: Layout, level: Option
     }
     if level >= Some(7) {
         client_state["level_seven"] = level_seven::fill(&deployment).await;
+    }
+    if level >= Some(8) {
+        client_state["level_eight"] = level_eight::fill(&deployment).await;
     }
     if layout.nodes == 1 {
         contents::force_checkpoints(&deployment).await;

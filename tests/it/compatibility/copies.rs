@@ -9,7 +9,11 @@ use crate::harness::records::now_ms;
 use crate::harness::transactions::TransactionalProducer;
 use crate::harness::{Cluster, Options, eventually};
 use serde_json::json;
+use std::path::Path;
 use std::process::Command;
+
+/// A backup of a cluster at level 7, which has a transaction in only one of its two partitions.
+const SPLIT_BACKUP: &str = "unfinalized/backup.tar.zst";
 
 /// The settings of a compacted topic in which one large record triggers compaction, in every
 /// release.
@@ -18,11 +22,15 @@ const COMPACTED: &str =
 
 /// Starts a node on the data of a fixture's `source` or `target`, or on none.
 async fn start_site(binary: &Binary, archive: Option<(&[u8], &str)>) -> (Site, Deployment) {
-    let mut deployment = Deployment::prepare(binary.clone(), Layout::ALL[0]);
+    let deployment = Deployment::prepare(binary.clone(), Layout::ALL[0]);
     if let Some((archive, role)) = archive {
         unpack(&deployment, archive);
         std::fs::rename(deployment.data().join(role), &deployment.cluster.nodes[0].data).unwrap();
     }
+    start_prepared(deployment).await
+}
+
+async fn start_prepared(mut deployment: Deployment) -> (Site, Deployment) {
     deployment.start().await;
     let unused = Cluster::prepare(Options::with_nodes(1));
     (Site { cluster: std::mem::replace(&mut deployment.cluster, unused) }, deployment)
@@ -53,6 +61,11 @@ async fn backups_and_mirrors_written_by_5a6de9b2_can_be_continued() {
     assert_copies_continue("5a6de9b2", 7).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn backups_and_mirrors_written_by_23a17fc2_can_be_continued() {
+    assert_copies_continue("23a17fc2", 8).await;
+}
+
 async fn has_level(site: &Site, level: u64) -> bool {
     site.get("/v1/cluster").await["feature_level"].as_u64() >= Some(level)
 }
@@ -73,7 +86,10 @@ async fn assert_copies_continue(release: &str, level: u32) {
     source.run_ok(&format!("backup verify {location}")).await;
     let has_level_five = level >= 5;
     let has_transactions = source.topic("ledger").await.is_some();
-    let flags = if has_level_five {
+    let has_moment = level >= 8;
+    let flags = if has_moment {
+        ""
+    } else if has_level_five {
         // Such a backup records that it ends inside a transaction, which holds the offsets of
         // groups back.
         "--latest-offsets billing"
@@ -129,7 +145,13 @@ async fn assert_copies_continue(release: &str, level: u32) {
     // A new backup goes to the same location, and continues the topics that the old one has
     // restored.
     source.run_ok(&format!("backup create {location} --keep 2")).await;
-    fresh.run_ok(&format!("backup restore {location}")).await;
+    let restore = format!("backup restore {location}");
+    if has_moment {
+        // The first restore has aborted the transaction that was open at the backup's moment.
+        fresh.run_failing(&restore, 5, "copied in part and then aborted").await;
+        fresh.run_ok("topic delete ledger --yes").await;
+    }
+    fresh.run_ok(&restore).await;
     assert_copied(&source, &fresh, "orders").await;
     assert_copied(&source, &fresh, "table").await;
     if has_transactions {
@@ -224,10 +246,50 @@ async fn write_release_backup_and_mirror_fixtures() {
         site.cluster.terminate(0).await;
         std::fs::rename(&site.cluster.nodes[0].data, dir.path().join(role)).unwrap();
     }
+    let archive = pack(dir.path(), &["backups", "source", "target"]);
+    std::fs::write(release_dir(&release).join("copies.tar.zst"), archive).unwrap();
+}
+
+fn pack(parent: &Path, folders: &[&str]) -> Vec<u8> {
     let mut tar = Command::new("tar");
     tar.args(["--create", "--sparse", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
-    let tar = tar.args(["backups", "source", "target"]).current_dir(dir.path()).output().unwrap();
+    let tar = tar.args(folders).current_dir(parent).output().unwrap();
     assert!(tar.status.success(), "{tar:?}");
-    let archive = zstd::encode_all(tar.stdout.as_slice(), 0).unwrap();
-    std::fs::write(release_dir(&release).join("copies.tar.zst"), archive).unwrap();
+    zstd::encode_all(tar.stdout.as_slice(), 0).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_without_a_moment_that_splits_a_transaction_needs_consent() {
+    let files = Deployment::prepare(Binary::current(), Layout::ALL[0]);
+    unpack(&files, &std::fs::read(release_dir("23a17fc2").join(SPLIT_BACKUP)).unwrap());
+    let target = Site::start(1, &[]).await;
+    let restore = format!("backup restore {}", files.data().join("backups").display());
+    target.run_failing(&restore, 5, "left out of t-1 may be present in other partitions").await;
+    assert_eq!(target.topic("t").await, None);
+    target.run_ok(&format!("{restore} --accept-loss transactions")).await;
+    assert_eq!(target.visible("t", 0).await, "debit");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "it writes a fixture: tests/releases/capture runs it"]
+async fn write_release_split_backup() {
+    let (release, binary) = capture_target();
+    let mut deployment = Deployment::prepare(binary.clone(), Layout::ALL[0]);
+    deployment.cluster.options.flags = ["--feature-level", "7"].map(String::from).into();
+    let (source, _files) = start_prepared(deployment).await;
+    source.call("PUT /v1/topics/t", json!({ "partitions": 2 })).await;
+    let mut open = source.transactional_producer("open").await;
+    open.produce("t", 1, &["open"]).await;
+    let mut producer = source.transactional_producer("app").await;
+    producer.produce("t", 0, &["debit"]).await;
+    producer.produce("t", 1, &["credit"]).await;
+    producer.commit().await;
+    source.wait_for_end_offset("t", 0, 2).await;
+    source.wait_for_end_offset("t", 1, 3).await;
+    let dir = tempfile::tempdir().unwrap();
+    let mut backup = binary.command();
+    backup.args(["--server", source.address(), "backup", "create"]).arg(dir.path().join("backups"));
+    assert!(backup.status().unwrap().success());
+    let archive = pack(dir.path(), &["backups"]);
+    std::fs::write(release_dir(&release).join(SPLIT_BACKUP), archive).unwrap();
 }

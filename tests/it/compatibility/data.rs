@@ -2,7 +2,7 @@
 
 use super::contents::{self, PASSWORD, append, idempotent_requests};
 use super::deployment::{Binary, Deployment, Layout};
-use super::{level_five, level_seven, level_six, unfinished};
+use super::{level_eight, level_five, level_seven, level_six, unfinished};
 use crate::harness::records::now_ms;
 use crate::harness::{eventually, http};
 use protocol::levels::FLOOR_LEVEL;
@@ -40,12 +40,21 @@ release!(written_by_0ca5845a, Release { name: "0ca5845a", feature_level: 3, topi
 release!(written_by_e3ae931c, Release { name: "e3ae931c", feature_level: 5, topics: 12 });
 release!(written_by_1acc75d7, Release { name: "1acc75d7", feature_level: 6, topics: 14 });
 release!(written_by_5a6de9b2, Release { name: "5a6de9b2", feature_level: 7, topics: 16 });
+release!(written_by_23a17fc2, Release { name: "23a17fc2", feature_level: 8, topics: 19 });
 
 /// Clusters that run 0.6.0, and have not finalized the upgrade to it.
 mod written_by_5a6de9b2_at_level_six {
     use super::Release;
 
     const RELEASE: Release = Release { name: "5a6de9b2/unfinalized", feature_level: 6, topics: 14 };
+    release!(@ RELEASE; one_segment_node 0, three_killed_segment_nodes 1);
+}
+
+/// Clusters that run 0.7.0, and have not finalized the upgrade to it.
+mod written_by_23a17fc2_at_level_seven {
+    use super::Release;
+
+    const RELEASE: Release = Release { name: "23a17fc2/unfinalized", feature_level: 7, topics: 16 };
     release!(@ RELEASE; one_segment_node 0, three_killed_segment_nodes 1);
 }
 
@@ -73,13 +82,24 @@ async fn assert_opens_without_loss(release: Release, layout: Layout) {
     }
 
     let opened_ms = now_ms();
-    deployment.start().await;
+    deployment.start_nodes(&Vec::from_iter(0..layout.nodes)).await;
+    // The nodes know where they ran, so their unpacked directories look like a clone.
+    let is_taken_over = feature_level >= 8;
+    if is_taken_over {
+        let cluster = deployment.get("/v1/cluster").await["cluster_id"].take();
+        deployment.run_json(&format!("recover tier --cluster {}", cluster.as_str().unwrap())).await;
+    }
+    deployment.cluster.wait_until_healthy().await;
     if feature_level >= 5 {
         level_five::check_repacked(&deployment).await;
     }
     assert_contains(&contents::read_contents(&deployment).await, expected, "contents");
     let level = deployment.get("/v1/cluster").await["feature_level"].take();
-    assert_eq!(level, FLOOR_LEVEL, "it can be rolled back to that level's release");
+    assert_eq!(
+        level,
+        FLOOR_LEVEL.max(feature_level),
+        "it can be rolled back to that level's release"
+    );
     assert_eq!(deployment.compare(&[]).await["differing"], 0);
     for request in idempotent_requests(&deployment, client_state) {
         deployment.send(request).await;
@@ -95,6 +115,9 @@ async fn assert_opens_without_loss(release: Release, layout: Layout) {
     }
     if feature_level >= 7 {
         level_seven::check_payments(&deployment, &client_state["level_seven"]).await;
+    }
+    if feature_level >= 8 {
+        level_eight::check_keys(&deployment, &client_state["level_eight"]).await;
     }
 
     // The repeated requests appended nothing, and finishing the upgrade loses nothing.
@@ -116,7 +139,7 @@ async fn assert_opens_without_loss(release: Release, layout: Layout) {
     if feature_level >= 5 {
         level_five::check_repacked(&deployment).await;
         level_five::check_schedule(&deployment, client_state["due_ms"].as_i64().unwrap()).await;
-        level_five::check_schemas(&deployment, &client_state["schema"]).await;
+        level_five::check_schemas(&deployment, &client_state["schema"], is_taken_over).await;
     }
     if feature_level == 5 {
         level_five::check_restorable(&deployment).await;
@@ -131,6 +154,10 @@ async fn assert_opens_without_loss(release: Release, layout: Layout) {
         level_seven::check_payments(&deployment, kept).await;
         level_seven::check_reset(&deployment, kept).await;
         level_seven::check_history(&deployment, kept, opened_ms).await;
+    }
+    if feature_level >= 8 {
+        level_eight::check_keys(&deployment, &client_state["level_eight"]).await;
+        level_eight::check_version(&deployment, &client_state["level_eight"]).await;
     }
 }
 

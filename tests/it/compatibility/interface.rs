@@ -15,14 +15,11 @@ use std::collections::{BTreeMap, BTreeSet};
 type Interface = BTreeMap<String, BTreeSet<String>>;
 
 /// The last release.
-const RELEASE: &str = "5a6de9b2";
+const RELEASE: &str = "23a17fc2";
 /// The depth to which the fields of nested schemas are listed.
 const SCHEMA_DEPTH_MAX: usize = 8;
 /// The names that were removed on purpose, each with an upgrade step in the changelog.
-const REMOVED: &[&str] = &[
-    "route DELETE /v1/groups/{}/members/{}: commit",
-    "command ottla mirror promote: --repeat-jobs",
-];
+const REMOVED: &[&str] = &[];
 /// The commands whose JSON output is compared.
 const OUTPUTS: &[&str] = &[
     "topic create other",

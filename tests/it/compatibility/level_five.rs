@@ -69,7 +69,7 @@ pub async fn register_schemas(deployment: &Deployment) -> Value {
 }
 
 /// Checks the versions and their identifiers, which records carry, and that no id is reused.
-pub async fn check_schemas(deployment: &Deployment, version: &Value) {
+pub async fn check_schemas(deployment: &Deployment, version: &Value, is_taken_over: bool) {
     assert_eq!(deployment.get(VERSIONS).await, json!([2]));
     assert_eq!(deployment.get("/config/typed-value").await["compatibilityLevel"], "FULL");
     let guid = version["guid"].as_str().unwrap();
@@ -79,7 +79,9 @@ pub async fn check_schemas(deployment: &Deployment, version: &Value) {
     let page = deployment.get("/v1/topics/typed/partitions/0/records?offset=0&decode=schema").await;
     assert_eq!(page["records"][0]["value_schema"]["decoded"], json!({ "cents": 7 }));
     let third = deployment.call(Method::POST, VERSIONS, &avro_schema(&["cents", "items"])).await;
-    assert_eq!(third["id"], 3);
+    // A takeover of the tier location skips the ids that the other cluster may have given out.
+    let ids = if is_taken_over { 4..u64::MAX } else { 3..4 };
+    assert!(ids.contains(&third["id"].as_u64().unwrap()), "{third}");
 }
 
 /// Writes transactions that a queue causes to be repacked, and uploads the packs of one topic.

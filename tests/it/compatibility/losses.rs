@@ -24,7 +24,6 @@ use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-const RELEASE: &str = "5a6de9b2";
 const ARCHIVE: &str = "losses.tar.zst";
 const DISCARDED: [&str; 2] = ["sealed", "active"];
 const DIFFERING: &str = "differing";
@@ -44,9 +43,9 @@ fn prepare(binary: Binary) -> Deployment {
     deployment
 }
 
-async fn open(nodes: &[usize]) -> Deployment {
+async fn open(release: &str, nodes: &[usize]) -> Deployment {
     let mut deployment = prepare(Binary::current());
-    unpack(&deployment, &fs::read(release_dir(RELEASE).join(ARCHIVE)).unwrap());
+    unpack(&deployment, &fs::read(release_dir(release).join(ARCHIVE)).unwrap());
     deployment.start_nodes(nodes).await;
     deployment
 }
@@ -89,9 +88,8 @@ fn differences() -> Value {
     json!([{ "first_offset": LOST[0], "last_offset": LOST[1], "sides": sides }])
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_discard_keeps_its_offsets_and_the_records_around_it() {
-    let deployment = open(&[0, 1, 2]).await;
+async fn a_discard_keeps_its_offsets_and_the_records_around_it(release: &str) {
+    let deployment = open(release, &[0, 1, 2]).await;
     let mut session = connect(&deployment).await;
     for (topic, end) in DISCARDED.into_iter().zip([RECORDS + 4, RECORDS]) {
         let intact = records(topic, &LOST);
@@ -107,10 +105,9 @@ async fn a_discard_keeps_its_offsets_and_the_records_around_it() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_stored_difference_is_named_until_it_is_repaired() {
+async fn a_stored_difference_is_named_until_it_is_repaired(release: &str) {
     // Without node 3, no comparison can find the difference again.
-    let mut deployment = open(&[0, 1]).await;
+    let mut deployment = open(release, &[0, 1]).await;
     let listed = await_difference(&deployment.cluster, DIFFERING).await;
     assert_eq!(listed["differences"], differences());
 
@@ -127,12 +124,34 @@ async fn a_stored_difference_is_named_until_it_is_repaired() {
     assert_eq!(offsets, (0..RECORDS).collect::<Vec<_>>());
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_ids_of_a_deleted_registry_are_not_reused() {
-    let deployment = open(&[0, 1, 2]).await;
+async fn the_ids_of_a_deleted_registry_are_not_reused(release: &str) {
+    let deployment = open(release, &[0, 1, 2]).await;
     let schema = deployment.call(Method::POST, VERSIONS, &avro_schema(&["cents"])).await;
     assert!(schema["id"].as_u64() > Some(SKIPPED_IDS_MIN), "{schema}");
 }
+
+macro_rules! written_by {
+    ($module:ident, $release:literal: $($test:ident),+) => {
+        mod $module {
+            $(
+                #[tokio::test(flavor = "multi_thread")]
+                async fn $test() {
+                    super::$test($release).await;
+                }
+            )+
+        }
+    };
+    ($module:ident, $release:literal) => {
+        written_by!($module, $release:
+            a_discard_keeps_its_offsets_and_the_records_around_it,
+            a_stored_difference_is_named_until_it_is_repaired,
+            the_ids_of_a_deleted_registry_are_not_reused
+        );
+    };
+}
+
+written_by!(written_by_5a6de9b2, "5a6de9b2");
+written_by!(written_by_23a17fc2, "23a17fc2");
 
 /// Overwrites `text` in the one segment of a stopped node that has it.
 pub fn damage(data: &Path, text: &str) {
@@ -156,7 +175,7 @@ async fn write_release_losses() {
     deployment.start().await;
     deployment.run_json("cluster finalize").await;
     deployment.call(Method::POST, VERSIONS, &avro_schema(&[])).await;
-    deployment.run_json("topic alter _schemas -c schema.registry.builtin=false").await;
+    deployment.run_json("topic alter _schemas -c schema.registry.builtin=false --yes").await;
     deployment.send(deployment.request(Method::DELETE, "/v1/topics/_schemas")).await;
     for topic in DISCARDED.into_iter().chain([DIFFERING]) {
         create_retained_topic(&deployment, topic, json!({ "segment.bytes": "65536" })).await;

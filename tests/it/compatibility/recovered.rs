@@ -11,16 +11,24 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use std::fs;
 
-const RELEASE: &str = "5a6de9b2";
 const ARCHIVE: &str = "recovered.tar.zst";
 const GROUP: &str = "accountants";
 /// The amount by which a recovery raises the leader epoch.
 const EPOCH_STEP: u64 = 131_072;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_recovered_cluster_keeps_its_records_offsets_and_epochs() {
+async fn a_cluster_recovered_by_5a6de9b2_keeps_its_records_offsets_and_epochs() {
+    assert_recovery_holds("5a6de9b2").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_recovered_by_23a17fc2_keeps_its_records_offsets_and_epochs() {
+    assert_recovery_holds("23a17fc2").await;
+}
+
+async fn assert_recovery_holds(release: &str) {
     let mut deployment = Deployment::prepare(Binary::current(), Layout::ALL[0]);
-    unpack(&deployment, &fs::read(release_dir(RELEASE).join(ARCHIVE)).unwrap());
+    unpack(&deployment, &fs::read(release_dir(release).join(ARCHIVE)).unwrap());
     deployment.start_nodes(&[0]).await;
     let brokers = deployment.get("/v1/cluster").await["brokers"].take();
     assert_eq!(brokers.as_array().unwrap().len(), 1, "a lost broker is back: {brokers}");

@@ -15,7 +15,7 @@ use std::process::Command;
 /// The last release that recorded no serial numbers and gave all CAs of a cluster one subject.
 const RELEASE: &str = "e3ae931c";
 /// The releases that recorded every certificate that they issued.
-const RECORDING_RELEASES: [&str; 2] = ["1acc75d7", "5a6de9b2"];
+const RECORDING_RELEASES: [&str; 3] = ["1acc75d7", "5a6de9b2", "23a17fc2"];
 const ARCHIVE: &str = "security.tar.zst";
 const CLUSTER: &str = "6f9619ff-8b86-4d11-b42d-00c04fc964ff";
 

@@ -333,26 +333,3 @@ async fn a_cut_in_a_compacted_range_needs_consent() {
     assert_eq!(target.run_ok(&format!("backup restore {path}")).await.stderr, "");
     assert_eq!(target.visible("t", 0).await, "debit credit");
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_backup_before_level_eight_that_splits_a_transaction_needs_consent() {
-    let (source, target) =
-        tokio::join!(Site::start(1, &["--feature-level", "7"]), Site::start(1, &[]));
-    source.run_ok("topic create t -p 2").await;
-    let mut open = source.transactional_producer("open").await;
-    open.produce("t", 1, &["open"]).await;
-    let mut producer = source.transactional_producer("app").await;
-    producer.produce("t", 0, &["debit"]).await;
-    producer.produce("t", 1, &["credit"]).await;
-    producer.commit().await;
-    source.wait_for_end_offset("t", 0, 2).await;
-    source.wait_for_end_offset("t", 1, 3).await;
-    let (_dir, path) = backup_dir();
-    source.run_ok(&format!("backup create {path}")).await;
-
-    let restore = format!("backup restore {path}");
-    target.run_failing(&restore, 5, "left out of t-1 may be present in other partitions").await;
-    assert_eq!(target.topic("t").await, None);
-    target.run_ok(&format!("{restore} --accept-loss transactions")).await;
-    assert_eq!(target.visible("t", 0).await, "debit");
-}

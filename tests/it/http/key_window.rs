@@ -13,12 +13,13 @@ use std::time::Duration;
 pub const KEYS: u32 = 8400;
 const IN_FLIGHT: usize = 128;
 const INDEX_BYTES: &str = r#"ottla_memory_bytes{part="key_indexes"}"#;
-const RECORDS: &str = "POST /v1/topics/t/records";
+pub const RECORDS: &str = "POST /v1/topics/t/records";
+pub const TRANSACTIONS: &str = "POST /v1/transactions";
 
 /// Sends request `number` until it succeeds, and returns the response.
-async fn store(client: &Client, line: &str, number: u32) -> Value {
+pub async fn store(client: &Client, line: &str, number: u32) -> Value {
     let mut record = json!({ "value": format!("value-{number}") });
-    if line.ends_with("transactions") {
+    if line == TRANSACTIONS {
         record["topic"] = json!("t");
     }
     eventually("the request is stored", async || {
@@ -30,7 +31,7 @@ async fn store(client: &Client, line: &str, number: u32) -> Value {
     .await
 }
 
-async fn store_all(client: &Client, line: &str, numbers: Range<u32>) {
+pub async fn store_all(client: &Client, line: &str, numbers: Range<u32>) {
     let requests = stream::iter(numbers).map(|number| store(client, line, number));
     requests.buffer_unordered(IN_FLIGHT).count().await;
 }
@@ -121,7 +122,7 @@ async fn keys_beyond_the_window_and_the_table_free_their_memory() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_key_of_a_transaction_outlasts_the_table_and_a_restart() {
     let mut cluster = start(1, json!({})).await;
-    let line = "POST /v1/transactions";
+    let line = TRANSACTIONS;
     store(&cluster.client(0), line, 0).await;
     store_all(&cluster.client(0), line, 1..KEYS).await;
     assert_eq!(store(&cluster.client(0), line, 0).await["duplicate"], true);
