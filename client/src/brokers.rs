@@ -59,8 +59,7 @@ pub struct MoveTo {
 pub struct BalanceReport {
     /// The moves that were started, or would be in a dry run.
     pub moves: Vec<PlannedMove>,
-    /// The reasons why further moves cannot start. Brokers before version 0.6 report none.
-    #[serde(default)]
+    /// The reasons why further moves cannot start.
     pub obstacles: Vec<String>,
 }
 
@@ -97,8 +96,6 @@ impl Client {
 
     /// Predicts the effects if `brokers` and all brokers of `racks` fail together. If both are
     /// empty, there is one scenario for each broker and each rack.
-    ///
-    /// Brokers before version 0.6 respond with the error code 404.
     pub async fn what_if(&self, brokers: &[u64], racks: &[String]) -> Result<FailureReport, Error> {
         let brokers = brokers.iter().map(|broker| format!("broker={broker}"));
         let racks = racks.iter().map(|rack| format!("rack={}", protocol::path::segment(rack)));
@@ -182,8 +179,6 @@ impl Client {
     }
 
     /// Lists the reasons why necessary moves, such as repairs, cannot start.
-    ///
-    /// Brokers before version 0.6 respond with the error code 404.
     pub async fn move_obstacles(&self) -> Result<Vec<String>, Error> {
         #[derive(Deserialize)]
         struct ObstaclesResponse {

@@ -9,6 +9,7 @@ use reqwest::tls::TlsInfo;
 use reqwest::{Method, Request, StatusCode, Url};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use std::time::Duration;
 
 /// The request header that lets partitions deduplicate a write that is sent more than once.
@@ -48,6 +49,7 @@ pub struct Call {
     body: Bytes,
     /// Whether the request is idempotent, and therefore safe to retry.
     idempotent: bool,
+    has_results: bool,
     /// The expected offset of the partition's last record. The broker rejects the write if the
     /// offset differs.
     expected_last_offset: Option<i64>,
@@ -85,6 +87,7 @@ impl Call {
             content_type: None,
             accept: "application/json",
             body: Bytes::new(),
+            has_results: false,
             expected_last_offset: None,
             condition: Condition::Always,
             preferred_broker: None,
@@ -162,10 +165,20 @@ impl Call {
         self
     }
 
-    /// Returns whether a response with this status is the result of the call rather than an error.
-    pub(super) fn expects(&self, status: StatusCode) -> bool {
+    /// Makes an error that has the `results` of the request's items count as a response.
+    pub(super) fn with_results(mut self) -> Self {
+        self.has_results = true;
+        self
+    }
+
+    /// Returns whether a response is the result of the call rather than an error.
+    pub(super) fn expects(&self, response: &CallResponse) -> bool {
+        let status = response.status();
+        let has_results =
+            || response.json::<Value>().is_ok_and(|body| body.get("results").is_some());
         status.is_success()
             || (status == StatusCode::PRECONDITION_FAILED && self.condition != Condition::Always)
+            || (self.has_results && has_results())
     }
 
     /// Sends the request to this broker before trying any other.

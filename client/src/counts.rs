@@ -39,13 +39,12 @@ impl Client {
         partition: PartitionId,
         count: u64,
     ) -> Result<u64, Error> {
-        // Try the counts endpoint first, because it needs no permission to read the records. Fall
-        // back to a read, because a broker of an earlier release lacks that endpoint.
-        if self.isolation() == Isolation::Committed
-            && let Ok(counts) = self.counts(topic, &format!("?offsets={partition}:-{count}")).await
-            && let Some(offset) = counts.first().and_then(|count| count.offset)
-        {
-            return Ok(offset);
+        // Counts need no permission to read the records, but describe only committed reads.
+        if self.isolation() == Isolation::Committed {
+            let counts = self.counts(topic, &format!("?offsets={partition}:-{count}")).await?;
+            if let Some(offset) = counts.first().and_then(|count| count.offset) {
+                return Ok(offset);
+            }
         }
         self.first_offset_from(topic, partition, &format!("-{count}")).await
     }

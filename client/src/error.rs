@@ -348,8 +348,7 @@ impl Error {
         }
     }
 
-    /// Returns the offsets of which no copy is left, if a read has failed on them. A broker
-    /// of release 0.6.0 does not report them.
+    /// Returns the offsets of which no copy is left, if a read has failed on them.
     pub fn lost_offsets(&self) -> Option<Range<u64>> {
         let Self::Refused { error, .. } = self else { return None };
         error.lost_offsets.clone()

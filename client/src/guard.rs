@@ -2,7 +2,6 @@
 
 use super::{Call, CallResponse, Client, Error};
 use parking_lot::Mutex;
-use protocol::ErrorCause;
 use protocol::api::Impact;
 use serde::Deserialize;
 use std::sync::Arc;
@@ -73,13 +72,7 @@ impl Client {
             Consent::Previewed(confirm) => {
                 self.call(&call.with_query(&format!("confirm={confirm}"))).await
             }
-            // A broker of 0.6.0, which a mirror or a restore may write to, rejects the parameter.
-            Consent::All => match self.call(&call).await {
-                Err(error) if error.error_cause() == Some(ErrorCause::LossNotAccepted) => {
-                    self.call(&call.with_query("accept_loss=true")).await
-                }
-                result => result,
-            },
+            Consent::All => self.call(&call.with_query("accept_loss=true")).await,
         }
     }
 

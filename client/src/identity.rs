@@ -3,15 +3,11 @@
 //! An advertised address may lead elsewhere, as `127.0.0.1:8080` does at the near end of a tunnel.
 //! The client therefore probes an address, without its password, before it first uses it. Every
 //! request also names the cluster, so that a node that takes over the address later refuses it.
-//!
-//! Brokers before version 0.6 ignore that header. They are asked for their cluster's id, which
-//! needs the password, and are asked again after a failure and every few seconds.
 
 use crate::{Call, CallResponse, Client, Error, NoResponse};
 use parking_lot::Mutex;
 use reqwest::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use reqwest::{Request, Response, StatusCode, Url};
-use serde::Deserialize;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,10 +18,8 @@ const CLUSTER_ID: HeaderName = HeaderName::from_static("cluster-id");
 const ANY_CLUSTER: HeaderValue = HeaderValue::from_static("*");
 /// The header's value in the refusal of a node of another cluster.
 const OTHER_CLUSTER: &str = "other";
-/// The id that a node reports until its cluster has formed.
-const NO_CLUSTER: &str = "00000000-0000-0000-0000-000000000000";
-/// How long a verdict holds if the broker does not enforce it.
-const VERDICT_AGE_MAX: Duration = Duration::from_secs(5);
+/// How long an address counts as that of another cluster, before it is probed again.
+const FOREIGN_AGE_MAX: Duration = Duration::from_secs(5);
 /// How long an advertised address may take to show its cluster, before a call moves on.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The number of addresses at which all verdicts are forgotten.
@@ -42,16 +36,12 @@ pub(crate) struct ClusterIdentity {
 #[derive(Debug, Default)]
 struct Known {
     id: Option<HeaderValue>,
-    /// The address of the first successful response.
-    first: Option<String>,
     verdicts: HashMap<String, (Verdict, Instant)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verdict {
     /// The broker is in the cluster, and checks the header of every request.
-    Enforcing,
-    /// The broker was in the cluster when it was asked.
     Same,
     Foreign,
 }
@@ -59,16 +49,16 @@ enum Verdict {
 impl Known {
     fn verdict(&self, broker: &str) -> Option<Verdict> {
         let (verdict, at) = self.verdicts.get(broker)?;
-        (*verdict == Verdict::Enforcing || at.elapsed() < VERDICT_AGE_MAX).then_some(*verdict)
+        (*verdict == Verdict::Same || at.elapsed() < FOREIGN_AGE_MAX).then_some(*verdict)
     }
 
-    /// Records the cluster that `broker` has reported. `if_same` is the verdict if it is this one.
-    fn judge(&mut self, broker: &str, id: &HeaderValue, if_same: Verdict) -> Verdict {
+    /// Records the cluster that `broker` has reported.
+    fn judge(&mut self, broker: &str, id: &HeaderValue) -> Verdict {
         // The value is copied, because it would keep the buffer of its connection alive.
         if self.id.is_none() && id != OTHER_CLUSTER {
             self.id = HeaderValue::from_bytes(id.as_bytes()).ok();
         }
-        let verdict = if self.id.as_ref() == Some(id) { if_same } else { Verdict::Foreign };
+        let verdict = if self.id.as_ref() == Some(id) { Verdict::Same } else { Verdict::Foreign };
         if self.verdict(broker) != Some(verdict) {
             if self.verdicts.len() >= VERDICTS_MAX {
                 self.verdicts.clear();
@@ -76,12 +66,6 @@ impl Known {
             self.verdicts.insert(broker.to_owned(), (verdict, Instant::now()));
         }
         verdict
-    }
-
-    fn forget(&mut self, broker: &str, verdict: Verdict) {
-        if self.verdict(broker) == Some(verdict) {
-            self.verdicts.remove(broker);
-        }
     }
 }
 
@@ -133,13 +117,10 @@ impl Client {
         let id = self.identity.known.lock().id.clone();
         request.headers_mut().insert(CLUSTER_ID, id.unwrap_or(ANY_CLUSTER));
         let response = self.http.execute(request).await;
+        let response = response.map_err(|error| Error::from_reqwest(broker, &error))?;
         let mut known = self.identity.known.lock();
-        let response = response.map_err(|error| {
-            known.forget(broker, Verdict::Same);
-            Error::from_reqwest(broker, &error)
-        })?;
         if let Some(id) = response.headers().get(CLUSTER_ID) {
-            if known.judge(broker, id, Verdict::Enforcing) == Verdict::Foreign {
+            if known.judge(broker, id) == Verdict::Foreign {
                 // If the broker did not refuse the request, it may have executed it. That happens
                 // when two requests that were sent before the cluster's id was known reach
                 // different clusters.
@@ -147,40 +128,17 @@ impl Client {
                 return Err(if is_refused { foreign(broker) } else { Error::Lost(reason(broker)) });
             }
         } else if response.status().is_success() {
-            known.forget(broker, Verdict::Enforcing);
-            known.first.get_or_insert_with(|| broker.to_owned());
+            // Something that does not check the header has taken over the address.
+            known.verdicts.remove(broker);
         }
         Ok(response)
     }
 
-    /// Asks the broker that answered first for the cluster's id, unless a response has included it.
-    /// That must happen while the broker is up, or no other address could be verified.
-    pub(crate) async fn learn_cluster(&self, deadline: Instant) {
-        let first = {
-            let known = self.identity.known.lock();
-            known.first.clone().filter(|_| known.id.is_none())
-        };
-        if let Some(first) = first {
-            let deadline = deadline.min(Instant::now() + VERIFY_TIMEOUT);
-            drop(timeout_at(deadline, Box::pin(self.ask_for_id(&first))).await);
-        }
-    }
-
     async fn verify(&self, broker: &str, mut deadline: Instant) -> Result<Verdict, Error> {
-        let is_first = {
-            let known = self.identity.known.lock();
-            known.id.is_none() && known.first.as_ref().is_none_or(|first| first == broker)
-        };
-        if is_first {
-            return Ok(Verdict::Same);
-        }
-        self.learn_cluster(deadline).await;
         let is_given = self.identity.is_given(broker);
         if self.identity.known.lock().id.is_none() {
+            // No cluster has answered yet, so the first of the user's addresses decides.
             if is_given {
-                // No cluster has identified itself yet, so trust this address, which the user gave,
-                // in place of the first one.
-                self.identity.known.lock().first = None;
                 return Ok(Verdict::Same);
             }
             let reason = format!("{broker} cannot be verified: the cluster's id is unknown");
@@ -208,29 +166,15 @@ impl Client {
             return Ok(verdict);
         }
         let response = response?;
-        // A proxy at an address of the user's choice may require the password for every path.
-        if !response.status().is_success() && !self.identity.is_given(broker) {
-            return Err(response.to_error(broker, &Call::get("/livez")));
+        if response.status().is_success() {
+            return Err(Error::NotSent(format!("{broker} does not show its cluster").into()));
         }
-        self.ask_for_id(broker).await
-    }
-
-    async fn ask_for_id(&self, broker: &str) -> Result<Verdict, Error> {
-        #[derive(Deserialize)]
-        struct Cluster {
-            cluster_id: String,
+        // A proxy at an address of the user's choice may require the password for every path. The
+        // request itself names the cluster, so a node of another one refuses it.
+        if self.identity.is_given(broker) {
+            return Ok(Verdict::Same);
         }
-        let call = Call::get("/v1/cluster");
-        let url = self.url(broker, call.path()).map_err(Error::NotSent)?;
-        let response = self.execute(broker, call.build_request(url)).await?;
-        let response = CallResponse::read(broker, response).await?;
-        if !response.status().is_success() {
-            return Err(response.to_error(broker, &call));
-        }
-        let Cluster { cluster_id } = response.json()?;
-        let id = HeaderValue::from_str(&cluster_id).ok().filter(|id| id != NO_CLUSTER);
-        let id = id.ok_or_else(|| Error::NotSent(format!("{broker} has no cluster yet").into()))?;
-        Ok(self.identity.known.lock().judge(broker, &id, Verdict::Same))
+        Err(response.to_error(broker, &Call::get("/livez")))
     }
 
     /// Builds a request without the client's password.

@@ -379,9 +379,6 @@ impl Client {
                 let error = match result {
                     Ok(mut response) => {
                         self.prefer(&broker);
-                        if self.brokers.read().len() > 1 {
-                            self.learn_cluster(deadline).await;
-                        }
                         response.is_retry = is_retry;
                         return Ok(response);
                     }
@@ -443,7 +440,7 @@ impl Client {
                 Err(Error::Lost(NoResponse::timed_out(format!("{broker} did not respond in time"))))
             }
             Ok(Err(error)) => Err(error),
-            Ok(Ok(response)) if call.expects(response.status()) => Ok(response),
+            Ok(Ok(response)) if call.expects(&response) => Ok(response),
             Ok(Ok(response)) => Err(response.to_error(broker, call)),
         }
     }

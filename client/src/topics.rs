@@ -182,7 +182,6 @@ impl Client {
             brokers: Vec<BrokerView>,
         }
         let BrokersResponse { brokers } = self.call(&Call::get("/v1/brokers")).await?.json()?;
-        self.learn_cluster(Instant::now() + self.timeout).await;
         self.add_brokers(brokers.iter().map(|broker| broker.http.clone()));
         Ok(brokers)
     }

@@ -1,6 +1,7 @@
 //! Calls that manage users, ACLs and quotas.
 
 use super::{Call, Client, Error};
+use protocol::api::QuotaLimit;
 use protocol::api::UserView;
 use protocol::path::segment;
 use reqwest::Method;
@@ -52,9 +53,9 @@ pub struct QuotaEntry {
     /// The maximum fetch rate, in bytes per second.
     pub fetch_bytes_per_second: Option<u64>,
     /// The maximum request processing time, as a percentage of one thread.
-    pub request_percentage: Option<u64>,
+    pub request_percentage: Option<QuotaLimit>,
     /// The maximum number of partitions created or deleted per second.
-    pub controller_mutation_rate: Option<u64>,
+    pub controller_mutation_rate: Option<QuotaLimit>,
     /// The maximum number of new connections per second from the IP address.
     pub connection_creation_rate: Option<u64>,
 }

@@ -257,6 +257,10 @@ rows! {
     VersionMismatch    = 412 41202 INVALID_REQUEST final NotAppended;
     /// A record of the key belongs to a transaction that is still open.
     UndecidedKey       = 503 50310 CONCURRENT_TRANSACTIONS retriable NotAppended;
+    /// A lock that was to be extended has ended. `results` has the result of each receipt.
+    LockLost           = 409 40912 INVALID_RECORD_STATE final NotAppended;
+    /// The request uses a transfer coding other than `chunked`.
+    UnknownCoding      = 501 50101 INVALID_REQUEST final NotAppended;
 }
 
 /// The error for an invalid value, such as a topic name that contains a space.

@@ -4,47 +4,23 @@
 //! apply an entry differently. A released level never changes, so a new feature takes the next one.
 
 /// The highest feature level that this build supports.
-pub const FEATURE_LEVEL: u32 = 8;
+pub const FEATURE_LEVEL: u32 = 9;
 
 /// The lowest level at which this build serves clients. It reads the data of all lower levels.
-pub const FLOOR_LEVEL: u32 = 7;
+pub const FLOOR_LEVEL: u32 = 8;
 /// The release that introduced [`FLOOR_LEVEL`], which is the oldest that can run beside this build.
-pub const FLOOR_VERSION: &str = "0.6.0";
+pub const FLOOR_VERSION: &str = "0.7.0";
 
-/// The topic setting `acks.one.policy`. An older version could neither restore a topic that has it,
-/// nor create any topic while it is among the defaults.
-pub const ACKS_ONE_LEVEL: u32 = 8;
+/// The notes on how a topic's settings were declared, and the setting
+/// `max.decompressed.message.bytes`. An older version could not restore a topic that has them.
+pub const DECLARED_SETTINGS_LEVEL: u32 = 9;
 
-/// The archive of idempotency keys, and its topic setting `idempotency.window.ms`.
-pub const KEY_ARCHIVE_LEVEL: u32 = 8;
+/// Quotas with a fraction. An older node would take them for no limit.
+pub const FRACTIONAL_QUOTAS_LEVEL: u32 = 9;
 
-/// The call that stores the start of added partitions for the groups that read their topic.
-pub const ADDED_STARTS_LEVEL: u32 = 8;
+/// The release of a job with a delay, which does not count its delivery.
+pub const POSTPONE_LEVEL: u32 = 9;
 
-/// Topics whose JSON keys have sorted fields. An older node would store such keys unsorted.
-pub const SORTED_KEYS_LEVEL: u32 = 8;
-/// The call that returns the offsets which the members of groups still need.
-pub const HOLDS_LEVEL: u32 = 8;
-
-/// The record of the topics whose single replica was chosen, and the growth of all others.
-pub const REPLICA_GROWTH_LEVEL: u32 = 8;
-
-/// The stored fingerprints that keep a clone from its original's tier location, and their call.
-pub const FINGERPRINT_LEVEL: u32 = 8;
-/// The barrier that takes a moment of the cluster, and the rounds of mirrors.
-pub const MOMENTS_LEVEL: u32 = 8;
-
-/// The request that creates a user only if none has its name. An older controller cannot decode it.
-pub const USER_CREATION_LEVEL: u32 = 8;
-
-/// The call that waits for records in all partitions of one leader.
-pub const SHARED_WAIT_LEVEL: u32 = 8;
-
-/// The call that claims or appends many dead letters of one partition.
-pub const BULK_LETTERS_LEVEL: u32 = 8;
-
-/// The calls that read and conditionally write a key, and the topic setting `key.index`.
-pub const KEYS_LEVEL: u32 = 8;
-
-/// The call that returns what a coordinator has observed of a group's polls and progress.
-pub const GROUP_ACTIVITY_LEVEL: u32 = 8;
+/// The request that changes some limits of a quota. It stores nothing new, so only the controller's
+/// version must have this level.
+pub const QUOTA_MERGE_LEVEL: u32 = 9;

@@ -65,7 +65,6 @@ pub(crate) async fn serve(
         .map_err(|error| ProtocolViolation(format!("healing request: {error}")))?;
     Ok(match request {
         Request::Report => match report(store, id, group).await {
-            // The differences follow as a payload, which version 0.6 neither sends nor reads.
             Ok((report, differences)) => {
                 [frame(Ok(report)), vec![codec::encode(&differences).into()]].concat()
             }
@@ -147,9 +146,7 @@ impl PeerLog {
     /// Returns the replica's report, and the differences that it knows of.
     pub async fn report(&self) -> Option<(Report, Differences)> {
         let (report, rest) = self.call(&Request::Report).await?;
-        let differences =
-            if rest.is_empty() { Differences::default() } else { codec::decode(&rest).ok()? };
-        Some((report, differences))
+        Some((report, codec::decode(&rest).ok()?))
     }
 
     /// Returns the first intact entries of a range.

@@ -80,7 +80,7 @@ pub(crate) async fn run(
     let changes = &BTreeMap::from([(name.clone(), value)]);
     let apply = |client: Client| async move { client.set_cluster_config(changes).await };
     // Try the change first: the broker refuses one that loses anything, and only then is a preview
-    // needed. This also works during an upgrade from 0.6.0, which has no dry run.
+    // needed.
     let applied =
         if flags.dry_run { None } else { guard::unless_refused(apply(client.clone()).await)? };
     let settings = if let Some(settings) = applied {

@@ -7,7 +7,11 @@ use crate::cli::output::Output;
 use crate::cli::size::{self, Size};
 use crate::cli::table::Table;
 use clap::{Args, Subcommand};
-use client::{Client, QuotaEntry};
+use client::{Call, Client, QuotaEntry};
+use protocol::api::QuotaLimit;
+use reqwest::Method;
+use serde::Deserialize;
+use serde_json::{Value, json};
 use std::net::IpAddr;
 
 /// The subcommands of `ottla quota`.
@@ -83,28 +87,35 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    /// Changes the given limits of a quota.
-    fn apply_to(&self, quota: &mut QuotaEntry) {
-        for (limit, value) in [
-            (self.produce, &mut quota.produce_bytes_per_second),
-            (self.fetch, &mut quota.fetch_bytes_per_second),
-            (self.request_percentage, &mut quota.request_percentage),
-            (self.controller_mutation_rate, &mut quota.controller_mutation_rate),
-            (self.connection_creation_rate, &mut quota.connection_creation_rate),
+    /// Returns the body of a request that changes the given limits of `owner`.
+    fn request(&self, owner: &QuotaEntry) -> Value {
+        let mut body = json!({ "user": owner.user, "client_id": owner.client_id, "ip": owner.ip });
+        for (field, limit) in [
+            ("produce_bytes_per_second", self.produce),
+            ("fetch_bytes_per_second", self.fetch),
+            ("request_percentage", self.request_percentage),
+            ("controller_mutation_rate", self.controller_mutation_rate),
+            ("connection_creation_rate", self.connection_creation_rate),
         ] {
             match limit {
-                Some(Limit::Set(new)) => *value = Some(new),
-                Some(Limit::Remove) => *value = None,
+                Some(Limit::Set(new)) => body[field] = json!(new),
+                Some(Limit::Remove) => body[field] = Value::Null,
                 None => {}
             }
         }
+        body
     }
+}
+
+#[derive(Deserialize)]
+struct Quotas {
+    quotas: Vec<QuotaEntry>,
 }
 
 /// A change to one limit of a quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Limit {
-    Set(u64),
+    Set(QuotaLimit),
     Remove,
 }
 
@@ -113,19 +124,16 @@ fn parse_byte_rate(text: &str) -> Result<Limit, String> {
     match text {
         "none" => Ok(Limit::Remove),
         _ => size::parse_bytes(text.strip_suffix("/s").unwrap_or(text))
-            .map(Limit::Set)
+            .map(|bytes: u64| Limit::Set(bytes.into()))
             .map_err(|error| error.to_string()),
     }
 }
 
-/// Parses `none`, or a whole number.
+/// Parses `none`, or a number.
 fn parse_count(text: &str) -> Result<Limit, String> {
     match text {
         "none" => Ok(Limit::Remove),
-        _ => text
-            .parse()
-            .map(Limit::Set)
-            .map_err(|_not_a_number| format!("{text:?} is neither a whole number nor none")),
+        _ => text.parse().map(Limit::Set).map_err(|error| format!("{error}, nor none")),
     }
 }
 
@@ -141,13 +149,11 @@ pub(crate) async fn run(
         }
         QuotaCommand::Set { owner: QuotaEntityArgs { user, client_id, ip }, limits, replace } => {
             let user = user.map(|user| user_name(&user).to_owned());
-            let mut quota = QuotaEntry { user, client_id, ip, ..QuotaEntry::default() };
-            if !replace {
-                let mut quotas = client.quotas().await?.into_iter();
-                quota = quotas.find(|existing| has_same_entity(existing, &quota)).unwrap_or(quota);
-            }
-            limits.apply_to(&mut quota);
-            client.set_quota(&quota).await?;
+            let owner = QuotaEntry { user, client_id, ip, ..QuotaEntry::default() };
+            let method = if replace { Method::PUT } else { Method::PATCH };
+            let call = Call::new(method, "/v1/quotas").json(&limits.request(&owner)).repeatable();
+            let Quotas { quotas } = client.call(&call).await?.json()?;
+            let quota = quotas.into_iter().find(|it| has_same_entity(it, &owner)).unwrap_or(owner);
             output.done(&quota, |quota| format_table(std::slice::from_ref(quota)))?;
         }
         QuotaCommand::Remove(QuotaEntityArgs { user, client_id, ip }) => {
@@ -188,7 +194,7 @@ fn format_table(quotas: &[QuotaEntry]) -> String {
         let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
         let name = |name: &Option<String>| or_dash(name.clone());
         let rate = |rate: Option<u64>| or_dash(rate.map(|bytes| format!("{}/s", Size(bytes))));
-        let count = |rate: Option<u64>| or_dash(rate.map(|count| format!("{count}/s")));
+        let count = |rate: Option<QuotaLimit>| or_dash(rate.map(|count| format!("{count}/s")));
         table.row([
             name(&quota.user),
             name(&quota.client_id),
@@ -197,7 +203,7 @@ fn format_table(quotas: &[QuotaEntry]) -> String {
             rate(quota.fetch_bytes_per_second),
             or_dash(quota.request_percentage.map(|percent| format!("{percent} %"))),
             count(quota.controller_mutation_rate),
-            count(quota.connection_creation_rate),
+            count(quota.connection_creation_rate.map(QuotaLimit::from)),
         ]);
     }
     table.render()

@@ -5,7 +5,7 @@ import json
 import support
 from support import wait_for
 
-IMAGE = "registry.example/ottla:0.7.0"
+IMAGE = "registry.example/ottla:0.8.0"
 OLD_IMAGE = "registry.example/ottla:0.6.0"
 
 

@@ -93,7 +93,7 @@ pub enum KeyWriteError {
 }
 
 impl Client {
-    /// Returns a handle to a key, without sending a request. The cluster needs feature level 8.
+    /// Returns a handle to a key, without sending a request.
     ///
     /// ```
     /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {

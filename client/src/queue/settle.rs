@@ -72,12 +72,21 @@ impl Queue {
         receipts: &[impl AsRef<str>],
     ) -> Result<Vec<ReceiptStatus>, Error> {
         let request = SettleRequest { count_delivery: Some(false), ..SettleRequest::new(receipts) };
-        match self.settle("/release", request).await {
-            Err(Error::Refused { status: 400, .. }) => {
-                self.release(receipts, Some(Duration::ZERO)).await
-            }
-            result => result,
-        }
+        self.settle("/release", request).await
+    }
+
+    /// Returns records that must wait for `delay`, for example because of a rate limit. Their
+    /// deliveries do not count.
+    ///
+    /// It retries as [`Queue::release`] does.
+    pub async fn postpone(
+        &self,
+        receipts: &[impl AsRef<str>],
+        delay: Duration,
+    ) -> Result<Vec<ReceiptStatus>, Error> {
+        let (count_delivery, delay_ms) = (Some(false), Some(millis(delay)));
+        let request = SettleRequest { count_delivery, delay_ms, ..SettleRequest::new(receipts) };
+        self.settle("/release", request).await
     }
 
     /// Makes records dead without further deliveries. Their dead letters carry the reason.
@@ -115,7 +124,8 @@ impl Queue {
         let mut has_response = false;
         let mut failure = None;
         while !request.receipts.is_empty() {
-            let call = self.request(Method::POST, action).json(&request).repeatable();
+            let call =
+                self.request(Method::POST, action).json(&request).repeatable().with_results();
             let response = self.client.send(&call, deadline).await;
             match response.and_then(|it| Ok((it.json()?, it.is_retry))) {
                 Ok((SettleResponse { results }, is_retry)) => {

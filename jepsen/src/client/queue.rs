@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use protocol::api::{JobResult, JobStatus, QueuePartitionView, QueueView, ReceiptStatus};
-use reqwest::Method;
+use reqwest::{Method, StatusCode};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::http::PendingRequest;
-use super::{AppendBody, Client, Failure, send};
+use super::{AppendBody, Client, Failure, classify_no_response, parse_response, send};
 use crate::history::Key;
 use crate::history::queue::{
     Action, DELIVERIES_MAX, DeadLetter, Delivery, LONG_LOCK_MS, PARTITIONS, Position, key_of,
@@ -168,7 +168,13 @@ impl Client {
         };
         let suffix = self.with_timeout(&format!("/{}", action.name()));
         let request = self.queue_request(Method::POST, node, &suffix).json(&body);
-        Ok(send::<SettleBody>(request).await?.results)
+        let response = request.send().await.map_err(|error| classify_no_response(&error))?;
+        // An extension that has lost a lock is an error, which has the results too.
+        if action == Action::Extend && response.status() == StatusCode::CONFLICT {
+            let body = response.json::<SettleBody>().await;
+            return body.map(|it| it.results).map_err(|error| Failure::Info(error.to_string()));
+        }
+        Ok(parse_response::<SettleBody>(response).await?.results)
     }
 
     /// Releases a delivery without counting it.

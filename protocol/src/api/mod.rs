@@ -13,6 +13,7 @@ mod impact;
 mod moment;
 mod moves;
 mod queue;
+mod quota;
 mod recovery;
 mod scheduled;
 mod spans;
@@ -51,6 +52,7 @@ pub use queue::{
     QueuePartitionView, QueueSummary, QueueTiming, QueueView, REJECT_REASON_BYTES_MAX,
     ReceiptStatus,
 };
+pub use quota::{InvalidLimit, QuotaLimit};
 pub use recovery::{RecoveryReport, RecoveryRequest, RecoveryView};
 pub use scheduled::{
     JOB_KEY_BYTES_MAX, JobResult, JobStatus, JobsAtRisk, ScheduledJob, ScheduledJobs,

@@ -3,11 +3,13 @@
 use super::message::apis;
 
 apis! {
-    /// Lists the APIs and versions that a broker serves (KIP-35, KIP-511).
-    api_versions = 18 ApiVersions 0..=4, flexible 3 => {
+    /// Lists the APIs and versions that a broker serves (KIP-35, KIP-511, KIP-1242).
+    api_versions = 18 ApiVersions 0..=5, flexible 3 => {
         Request {
             3.. => client_software_name: String,
             3.. => client_software_version: String,
+            5.. => cluster_id: Option<String>,
+            5.. => node_id: i32 = -1,
         }
         Response {
             _ => error_code: i16,

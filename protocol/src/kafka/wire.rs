@@ -270,25 +270,9 @@ impl From<f64> for Double {
     }
 }
 
-impl From<u64> for Double {
-    fn from(number: u64) -> Self {
-        // Kafka uses this type for byte rates, which are far below the 53-bit precision of a
-        // double.
-        Self::from(u32::try_from(number).map_or(f64::from(u32::MAX), f64::from))
-    }
-}
-
-impl Double {
-    /// Rounds to the nearest integer. Returns 0 for a negative number, `NaN`, or a number that does
-    /// not fit in a `u64`.
-    pub fn round_to_u64(self) -> u64 {
-        let number = f64::from_bits(self.0);
-        format!("{:.0}", number.max(0.0)).parse().unwrap_or(0)
-    }
-
-    /// Returns whether the number is an integer.
-    pub fn is_integer(self) -> bool {
-        f64::from_bits(self.0).fract() == 0.0
+impl From<Double> for f64 {
+    fn from(number: Double) -> Self {
+        Self::from_bits(number.0)
     }
 }
 
@@ -303,7 +287,7 @@ impl Field for Double {
 
     #[cfg(test)]
     fn sample(sampler: &mut Sampler) -> Self {
-        Self::from(u64::from(sampler.below(100)))
+        Self::from(f64::from(sampler.below(100)))
     }
 }
 

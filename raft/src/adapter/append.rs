@@ -1,6 +1,5 @@
 //! Measures, classifies and splits AppendEntries requests.
 
-use crate::Member;
 use crate::adapter::config::{Entry, LogId, Types};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
@@ -47,12 +46,6 @@ pub(crate) fn has_produced_records(entry: &Entry) -> bool {
     let EntryPayload::Normal(data) = &entry.payload else { return false };
     let is_marker = protocol::batch::is_control(&data.payload);
     (is_record_batch(entry) && !is_marker) || storage::pack::is_pack(data.kind, &data.payload)
-}
-
-/// Returns whether an entry is a membership in which `member` votes.
-pub(crate) fn promotes(entry: &Entry, member: Member) -> bool {
-    let EntryPayload::Membership(membership) = &entry.payload else { return false };
-    membership.voter_ids().any(|id| id == member.raft_id())
 }
 
 /// Returns whether an entry is a record batch.

@@ -6,7 +6,7 @@ use super::incomplete::report_gap;
 use super::state::{GroupHealth, Inner};
 use super::supervisor::apply_event;
 use crate::NodeId;
-use crate::adapter::append::{catch_up_bytes, has_produced_records, promotes, request_bytes};
+use crate::adapter::append::{catch_up_bytes, has_produced_records, request_bytes};
 use crate::adapter::codec::{self, RpcKind};
 use crate::adapter::config::{LogId, Types, Vote, log_id, position};
 use crate::adapter::log_store::blocking;
@@ -282,9 +282,6 @@ fn is_copy_without_space(group: &Inner, request: &AppendEntriesRequest<Types>) -
     group.replica.promotions.is_learner(group.member)
         && request.entries.iter().any(has_produced_records)
         && !fits_learner(group.log.disk_space(), request_bytes(request))
-        // Accept a request that promotes this learner, because a leader before version 0.6
-        // announces a promotion only through the log.
-        && !request.entries.iter().any(|entry| promotes(entry, group.member))
 }
 
 fn decode_body<T: DeserializeOwned>(group: &Inner, body: &[u8]) -> Result<T, ProtocolViolation> {

@@ -84,8 +84,7 @@ impl QuiescenceClaims {
                 );
                 // Do not wake the groups: heartbeats would not reach an unreachable peer either.
                 let Ok(response) = call.await else { return };
-                // A peer of an earlier version rejects the message, which counts as disputing every
-                // claim.
+                // A refusal counts as disputing every claim.
                 let verdicts = codec::decode_reply::<Vec<bool>>(&response).ok();
                 let verdicts = verdicts.and_then(|(verdicts, _)| verdicts.ok()).unwrap_or_default();
                 for (index, group) in groups.iter().enumerate() {

@@ -63,7 +63,7 @@ pub use access::{
     check_audit_file, hash_password,
 };
 pub use access::{Principal, is_secure_url};
-pub use cluster::BLOCKING_AGE_MS;
+pub use cluster::{BLOCKING_AGE_MS, DeclaredSetting, SettingSource};
 pub use cluster::{
     Cluster, ClusterBootstrap, Created, LedPartition, MetadataQuorum, MoveRequest, NewTopic,
     PartitionMove, ReplicaAssignment, Unready, UnreadyPart,

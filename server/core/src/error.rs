@@ -26,7 +26,7 @@ pub struct Error {
     pub retry_after: Option<Duration>,
     /// The sequence number or epoch that an idempotent producer needs in order to continue.
     pub due: Option<ExpectedProducerState>,
-    /// Release 0.6.0 decodes the other fields only, so a reply carries these after the error. An
+    /// Release 0.7.0 decodes the other fields only, so a reply carries these after the error. An
     /// error that is part of a successful reply arrives without them.
     #[serde(skip)]
     pub details: ErrorDetails,

@@ -170,6 +170,7 @@ const ROUTE_PERMISSIONS: &[(&str, &str, RequiredPermission)] = &[
     ("POST", "/v1/tickets", RequiredPermission::Ticket),
     ("GET", "/v1/quotas", RequiredPermission::Cluster(DescribeConfigs)),
     ("PUT", "/v1/quotas", RequiredPermission::Cluster(AlterConfigs)),
+    ("PATCH", "/v1/quotas", RequiredPermission::Cluster(AlterConfigs)),
     ("POST", "/v1/producers", RequiredPermission::AnyTopic(Write)),
     ("GET", "/v1/transactions", RequiredPermission::Authenticated),
     ("POST", "/v1/transactions", RequiredPermission::AtomicWrite),

@@ -145,7 +145,7 @@ pub(super) fn with_unknown_outcome(error: Error) -> axum::response::Response {
     response
 }
 
-/// The results of the records of a failed produce request.
+/// The results of the records or receipts of a failed request.
 #[derive(Clone)]
 struct RecordResults {
     /// A JSON object with at least one field.

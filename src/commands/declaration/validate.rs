@@ -290,7 +290,7 @@ mod tests {
         let current = &toml::from_str(&(topic("old", 2, 1, "") + "[users.ada]")).unwrap();
         let desired = &toml::from_str(desired).unwrap();
         let differences = &diff(current, desired, false).unwrap();
-        let limits = ClusterLimits { brokers: 3, feature_level: 7 };
+        let limits = ClusterLimits { brokers: 3, feature_level: 8 };
         Plan { current, desired, differences }.invalid_values(limits)
     }
 

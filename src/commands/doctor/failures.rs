@@ -55,7 +55,7 @@ fn check_scenarios(mut scenarios: Vec<FailureScenario>, brokers: usize) -> Vec<F
     }
     if scenarios.iter().any(|it| it.repair == RepairOutlook::Unknown) {
         let found = "the space for repairs was not checked: a broker reports no sizes";
-        findings.push(note(found.to_owned(), "all brokers must run version 0.6 or later"));
+        findings.push(note(found.to_owned(), "run `ottla doctor` again once all brokers are up"));
     }
     if findings.is_empty() {
         let has_racks = scenarios.iter().any(|it| it.rack.is_some());

@@ -29,8 +29,8 @@ pub(crate) struct ReleaseArgs {
     /// The time until the next delivery [default: the queue's back-off]
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     delay: Option<Duration>,
-    /// Make the records ready at once, without counting their deliveries as failed
-    #[arg(long, conflicts_with = "delay")]
+    /// Do not count the deliveries as failed; without --delay, the records are ready at once
+    #[arg(long)]
     no_count: bool,
 }
 
@@ -74,7 +74,7 @@ pub(super) async fn release(
     let ReceiptArgs { name, receipts } = args.deliveries;
     let queue = client.queue(name);
     let statuses = if args.no_count {
-        queue.give_back(&receipts).await?
+        queue.postpone(&receipts, args.delay.unwrap_or_default()).await?
     } else {
         queue.release(&receipts, args.delay).await?
     };

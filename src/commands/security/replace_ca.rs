@@ -130,7 +130,7 @@ async fn query_brokers(
     let reports = broker_certificates(client).await.map_err(unchecked)?;
     let silent =
         view.brokers.iter().filter(|broker| reports.iter().all(|it| it.broker != broker.id));
-    let silent = silent.map(|it| format!("broker {} is down, unsecured or older than 0.5", it.id));
+    let silent = silent.map(|it| format!("broker {} is down or unsecured", it.id));
     refuse(silent, OFFLINE_HINT)?;
     Ok(reports)
 }

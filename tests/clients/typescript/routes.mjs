@@ -59,6 +59,7 @@ for (const scope of ['', '/t']) {
 }
 await send('POST /')
 await send('PUT /v1/quotas', { user: 't', fetch_bytes_per_second: 1_000_000 })
+await send('PATCH /v1/quotas', { user: 't', request_percentage: 0.7 })
 await send('PATCH /v1/topics/t', { partitions: 2 })
 const retention = { 'retention.ms': '86400000' }
 const { impact } = await send('PATCH /v1/topics/t/config?dry_run=true', retention)

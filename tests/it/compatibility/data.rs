@@ -5,7 +5,7 @@ use super::deployment::{Binary, Deployment, Layout};
 use super::{level_eight, level_five, level_seven, level_six, unfinished};
 use crate::harness::records::now_ms;
 use crate::harness::{eventually, http};
-use protocol::levels::FLOOR_LEVEL;
+use protocol::levels::{FEATURE_LEVEL, FLOOR_LEVEL};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::fs;
@@ -94,12 +94,10 @@ async fn assert_opens_without_loss(release: Release, layout: Layout) {
         level_five::check_repacked(&deployment).await;
     }
     assert_contains(&contents::read_contents(&deployment).await, expected, "contents");
-    let level = deployment.get("/v1/cluster").await["feature_level"].take();
-    assert_eq!(
-        level,
-        FLOOR_LEVEL.max(feature_level),
-        "it can be rolled back to that level's release"
-    );
+    if feature_level >= FLOOR_LEVEL {
+        let level = deployment.get("/v1/cluster").await["feature_level"].take();
+        assert_eq!(level, feature_level, "it can be rolled back to that level's release");
+    }
     assert_eq!(deployment.compare(&[]).await["differing"], 0);
     for request in idempotent_requests(&deployment, client_state) {
         deployment.send(request).await;
@@ -122,7 +120,7 @@ async fn assert_opens_without_loss(release: Release, layout: Layout) {
 
     // The repeated requests appended nothing, and finishing the upgrade loses nothing.
     let level = deployment.run_json("cluster finalize").await["feature_level"].take();
-    assert_eq!(level, server_core::config::FEATURE_LEVEL);
+    assert_eq!(level, FEATURE_LEVEL);
     deployment.stop().await;
     deployment.start().await;
     assert_contains(
@@ -197,6 +195,31 @@ async fn an_old_cluster_serves_nothing_while_a_broker_is_absent_until_it_is_fina
     deployment.start_nodes(&[2]).await;
     deployment.cluster.wait_until_healthy().await;
     assert_eq!(deployment.compare(&[]).await["differing"], 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_stop_does_not_raise_the_level_without_the_operator() {
+    let layout = Layout::ALL[0];
+    let mut deployment = Deployment::prepare(Binary::current(), layout);
+    unpack(&deployment, &fs::read(layout.file("86fdaec", "tar.zst")).unwrap());
+    // The second start shows that the first, which had all brokers, has changed nothing.
+    for is_last in [false, true] {
+        deployment.cluster.start_node_with(0, deployment.server_command(0));
+        eventually("the node has registered, and names the step", async || {
+            let response = deployment.request(Method::GET, "/v1/cluster").send().await.ok()?;
+            let cluster: Value = response.json().await.ok()?;
+            let is_registered = cluster["brokers"][0]["feature_level"] == FEATURE_LEVEL;
+            let ready = deployment.request(Method::GET, "/readyz").send().await.ok()?;
+            (is_registered && ready.text().await.ok()?.contains("cluster finalize")).then_some(())
+        })
+        .await;
+        assert_eq!(deployment.get("/v1/cluster").await["feature_level"], 1);
+        if !is_last {
+            deployment.stop().await;
+        }
+    }
+    assert_eq!(deployment.run_json("cluster finalize").await["feature_level"], FEATURE_LEVEL);
+    deployment.cluster.wait_until_healthy().await;
 }
 
 pub fn unpack(deployment: &Deployment, archive: &[u8]) {

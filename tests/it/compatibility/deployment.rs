@@ -173,12 +173,20 @@ impl Deployment {
         self.wait_until_ready(nodes).await;
     }
 
+    /// Waits for the nodes, and finalizes a cluster that is too old to serve otherwise.
     pub async fn wait_until_ready(&self, nodes: &[usize]) {
         for &node in nodes {
             let ready = async || {
                 let response =
                     self.cluster.client.get(self.cluster.url(node, "/readyz")).send().await;
-                response.ok()?.status().is_success().then_some(())
+                let response = response.ok()?;
+                if response.status().is_success() {
+                    return Some(());
+                }
+                if response.text().await.ok()?.contains("run `ottla cluster finalize`") {
+                    self.run(&["cluster", "finalize"]).await;
+                }
+                None
             };
             eventually("the node is ready", ready).await;
         }

@@ -144,6 +144,7 @@ const ROUTES: &[(Class, &[&str])] = &[
             "POST /v1/acls",
             "PUT /v1/credentials/{user}",
             "PUT /v1/quotas",
+            "PATCH /v1/quotas",
             "POST /v1/tickets",
             "DELETE /v1/users/{user}",
             "POST /v1/users/{user}/tokens",

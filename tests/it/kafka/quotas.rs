@@ -45,8 +45,9 @@ async fn alter_client_quotas_accepts_every_kafka_quota() {
         ("ip", Some("10.0.0.1"), "producer_byte_rate", 5000.0, "connection_creation_rate"),
         ("ip", Some("a.example"), "connection_creation_rate", 1.0, "a.example"),
         ("user", Some("alice"), "connection_creation_rate", 1.0, "ip"),
-        ("user", Some("alice"), "controller_mutation_rate", 0.5, "whole number"),
-        ("user", Some("alice"), "request_percentage", 0.0, "minimum is 1"),
+        ("user", Some("alice"), "producer_byte_rate", 5000.5, "whole number"),
+        ("user", Some("alice"), "request_percentage", 0.0001, "three decimals"),
+        ("user", Some("alice"), "request_percentage", 0.0, "minimum is 0.001"),
         ("user", Some("alice"), "leader_rate", 1.0, "request_percentage"),
         ("topic", Some("t"), "producer_byte_rate", 5000.0, "client-id"),
     ] {
@@ -58,14 +59,14 @@ async fn alter_client_quotas_accepts_every_kafka_quota() {
     let described = connection.call(1, &api::describe_client_quotas::Request::default()).await;
     let rows = described.entries.unwrap().into_iter().map(|entry| {
         let components = entry.entity.into_iter().map(|it| (it.entity_type, it.entity_name));
-        let limits = entry.values.into_iter().map(|it| (it.key, it.value.round_to_u64()));
+        let limits = entry.values.into_iter().map(|it| (it.key, f64::from(it.value)));
         (components.collect::<Vec<_>>(), limits.collect::<Vec<_>>())
     });
     let text = |text: &str| text.to_owned();
     let client = text("client-id");
     let address = text("ip");
     let alice = Some(text("alice"));
-    let limits = |names: &[&str]| names.iter().map(|name| (text(name), 5000)).collect::<Vec<_>>();
+    let limits = |names: &[&str]| names.iter().map(|name| (text(name), 5000.0)).collect::<Vec<_>>();
     assert_eq!(
         rows.collect::<Vec<_>>(),
         [

@@ -110,7 +110,13 @@ impl Worker {
     /// Sends a decision such as `ack` for the records, and returns the results.
     pub async fn try_settle(&self, decision: &str, records: &[Value], mut fields: Value) -> Value {
         fields["receipts"] = each(records, "receipt");
-        self.call(&format!("POST queues/q/{decision}"), fields).await["results"].take()
+        let request = self.0.line(&format!("POST /v1/queues/q/{decision}"), &fields);
+        let (status, mut body) = crate::harness::http::send(request).await;
+        // Only an extension reports in its status that it has failed.
+        let results = body["results"].take();
+        let has_failed = results.as_array().is_none_or(|all| all.iter().any(|it| it != "ok"));
+        assert_eq!(status != 200, has_failed && decision.starts_with("extend"), "{body}");
+        results
     }
 
     /// Sends a decision that must take effect for all records.

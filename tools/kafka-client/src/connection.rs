@@ -54,6 +54,7 @@ impl Connection {
         let request = api_versions::Request {
             client_software_name: "ottla".to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+            ..Default::default()
         };
         for version in NEGOTIATION_VERSIONS {
             let reply = self.exchange(api, version, frame::encode_body(version, &request)).await?;

@@ -36,7 +36,8 @@ use jiff::Timestamp;
 use logins::Logins;
 use parking_lot::Mutex;
 use protocol::TopicName;
-use protocol::levels::USER_CREATION_LEVEL;
+use protocol::api::QuotaLimit;
+use protocol::levels::QUOTA_MERGE_LEVEL;
 use provider::{Provider, TokenError};
 use quotas::Quotas;
 use server_core::error::{Error, ErrorKind};
@@ -223,9 +224,37 @@ impl Access {
         quota: Quota,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let owner = owner.checked()?;
-        quota.check(&owner)?;
-        self.change(AccessChange::SetQuota { owner, quota }, deadline).await
+        let change = AccessChange::SetQuota { owner: owner.checked()?, quota };
+        // Check here too, because a controller of an older version relies on that.
+        change.command(&self.router.image())?;
+        self.change(change, deadline).await
+    }
+
+    /// Sets or removes some limits of `owner`. The controller merges them with the others, so that
+    /// concurrent changes all take effect.
+    #[boxed]
+    pub async fn alter_quota(
+        &self,
+        owner: QuotaOwner,
+        limits: Vec<(QuotaKind, Option<QuotaLimit>)>,
+        validate_only: bool,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let image = self.router.image();
+        let change = AccessChange::AlterQuota { owner: owner.checked()?, limits };
+        if validate_only {
+            return change.command(&image).map(drop);
+        }
+        let controller = self.cluster.controller().and_then(|id| image.version_of(id));
+        if let Some(older) = controller.filter(|it| it.level < QUOTA_MERGE_LEVEL) {
+            let message = format!(
+                "the controller runs {}, which can only replace a whole quota; retry once it is \
+                 upgraded",
+                older.version
+            );
+            return Err(Error::new(ErrorKind::NotReady, message));
+        }
+        self.change(change, deadline).await
     }
 
     /// Returns whether clients must authenticate.
@@ -397,7 +426,7 @@ impl Access {
     }
 
     /// Creates a user, and fails if it exists. The controller decides that, and it plans one change
-    /// at a time. Below its feature level, only this node checks, so concurrent creations can pass.
+    /// at a time.
     #[boxed]
     pub async fn create_user(
         &self,
@@ -406,14 +435,7 @@ impl Access {
         deadline: Instant,
     ) -> Result<(), Error> {
         name.check_new()?;
-        self.cluster.check_caught_up()?;
-        let image = self.router.image();
-        let creation = AccessChange::CreateUser { name: name.clone(), change: change.clone() };
-        if image.has_level(USER_CREATION_LEVEL) {
-            return self.change(creation, deadline).await;
-        }
-        creation.check(&image)?;
-        self.set_user(name, change, deadline).await
+        self.change(AccessChange::CreateUser { name, change }, deadline).await
     }
 
     /// Deletes a user with its tokens, ACLs and quotas, and revokes its certificates. The user may

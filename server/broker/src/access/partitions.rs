@@ -6,7 +6,7 @@ use crate::cluster::{Created, NewTopic, ReplicaAssignment};
 use protocol::TopicName;
 use protocol::api::{self, ClaimTarget, TopicSummary};
 use server_core::error::{Error, ErrorKind, WriteOutcome};
-use server_core::security::quota::QuotaKind;
+use server_core::security::quota::{MUTATION_COST, QuotaKind};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -113,7 +113,7 @@ impl Access {
         requester: Requester<'_>,
         partitions: u32,
     ) -> Result<PartitionQuotaReservation, Error> {
-        let count = usize::try_from(partitions).unwrap_or(usize::MAX);
+        let count = usize::try_from(partitions).unwrap_or(usize::MAX).saturating_mul(MUTATION_COST);
         let meter = self.meter((requester.user, requester.client_id), QuotaKind::Mutations);
         if count > 0
             && let Some(meter) = &meter

@@ -159,7 +159,7 @@ mod tests {
         let mut image = Image::default();
         let mut set_quota = |owner: QuotaOwner, measured, limit| {
             let mut quota = Quota::default();
-            quota.set(measured, Some(limit));
+            quota.set(measured, Some(u64::into(limit))).unwrap();
             image.apply(Command::SetQuota { owner, quota }).unwrap();
         };
         let name = |name: &str| Some(name.to_owned());

@@ -1,9 +1,11 @@
 //! Changes to users, tokens, ACLs and quotas.
 
+use protocol::api::QuotaLimit;
+use protocol::levels::FRACTIONAL_QUOTAS_LEVEL;
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Command, Image, UserChange};
-use server_core::security::quota::{Quota, QuotaOwner};
+use server_core::security::quota::{Quota, QuotaKind, QuotaOwner};
 use server_core::security::{Rule, Token, TokenHash, UserName};
 
 /// One change to authentication or access control.
@@ -44,23 +46,23 @@ pub(crate) enum AccessChange {
         /// Its fields.
         change: UserChange,
     },
+    /// Sets or removes some limits of a quota, and keeps the others.
+    AlterQuota {
+        /// The user, client ID or address that the quota applies to.
+        owner: QuotaOwner,
+        /// The new limits. `None` removes one.
+        limits: Vec<(QuotaKind, Option<QuotaLimit>)>,
+    },
 }
 
 impl AccessChange {
-    /// Fails if the change creates a user who exists.
-    pub(crate) fn check(&self, image: &Image) -> Result<(), Error> {
-        if let Self::CreateUser { name, .. } = self
-            && image.access().user(name).is_some()
-        {
-            let message = format!("user {name} already exists; change it instead");
-            return Err(Error::new(ErrorKind::IllegalState, message));
-        }
-        Ok(())
-    }
-
     /// Returns the metadata command that applies this change.
-    pub(super) fn command(&self, image: &Image) -> Command {
-        match self.clone() {
+    pub(crate) fn command(&self, image: &Image) -> Result<Command, Error> {
+        Ok(match self.clone() {
+            Self::CreateUser { name, .. } if image.access().user(&name).is_some() => {
+                let message = format!("user {name} already exists; change it instead");
+                return Err(Error::new(ErrorKind::IllegalState, message));
+            }
             Self::SetUser { name, change: None } => {
                 Command::DeleteUser { name, at_ms: jiff::Timestamp::now().as_millisecond() }
             }
@@ -70,8 +72,15 @@ impl AccessChange {
             }
             Self::AlterRules { add, remove } => Command::ChangeRules { add, remove },
             Self::SetToken { hash, token } => Command::SetToken { hash, token },
-            Self::SetQuota { owner, quota } => Command::SetQuota { owner, quota },
-        }
+            Self::SetQuota { owner, quota } => set_quota(image, owner, quota)?,
+            Self::AlterQuota { owner, limits } => {
+                let mut quota = image.access().quota(&owner).copied().unwrap_or_default();
+                for (kind, limit) in limits {
+                    quota.set(kind, limit)?;
+                }
+                set_quota(image, owner, quota)?
+            }
+        })
     }
 
     /// Logs that the change was applied at `revision`.
@@ -95,7 +104,17 @@ impl AccessChange {
             Self::SetToken { token: None, .. } => {
                 tracing::info!(revision, "a token was removed");
             }
-            Self::SetQuota { owner, .. } => tracing::info!(?owner, revision, "a quota was set"),
+            Self::SetQuota { owner, .. } | Self::AlterQuota { owner, .. } => {
+                tracing::info!(?owner, revision, "a quota was set");
+            }
         }
     }
+}
+
+fn set_quota(image: &Image, owner: QuotaOwner, quota: Quota) -> Result<Command, Error> {
+    quota.check(&owner)?;
+    if quota.has_fraction() {
+        image.require_level(FRACTIONAL_QUOTAS_LEVEL, "a quota with a fraction")?;
+    }
+    Ok(Command::SetQuota { owner, quota })
 }

@@ -107,6 +107,12 @@ pub(crate) enum Change {
     DeleteQueue(String),
     /// Creates a queue, and fails if a different one has its name.
     CreateQueue(QueueChange),
+    /// Changes a topic's settings like `AlterTopic`, and notes how they were `given`.
+    DeclareSettings {
+        name: TopicName,
+        changes: BTreeMap<String, Option<String>>,
+        given: BTreeMap<String, Option<String>>,
+    },
 }
 
 impl Call for Change {

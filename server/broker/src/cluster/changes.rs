@@ -14,11 +14,13 @@ use super::{Cluster, capacity, single_replicas};
 use crate::planner::requests::{self, MoveRequest};
 use crate::planner::{Snapshot, creation};
 use crate::routing::{Call, NotServed, Serve, Target};
+use protocol::levels::FLOOR_LEVEL;
 use raft::{GroupId, NodeId, Proposal, Role};
 use server_core::error::{Error, ErrorKind};
 use server_core::fan_out::join_all;
 use server_core::metadata::command::CommandResult;
 use server_core::metadata::image::SingleReplicaChoice;
+use server_core::metadata::settings::add_notes;
 use server_core::metadata::{
     BrokerState, Command, Image, METADATA_GROUP, MoveCause, OriginChange, Refusal, Software,
 };
@@ -388,6 +390,11 @@ impl Cluster {
                 let changes = topic_changes(image, &self.planning.live.current(), name, changes)?;
                 propose(Command::AlterTopic { name: name.clone(), changes })
             }
+            Change::DeclareSettings { name, changes, given } => {
+                let changes = topic_changes(image, &self.planning.live.current(), name, changes)?;
+                let changes = add_notes(changes, given)?;
+                propose(Command::AlterTopic { name: name.clone(), changes })
+            }
             Change::AlterCluster(changes) => {
                 propose(Command::SetClusterSettings { changes: cluster_settings(image, changes)? })
             }
@@ -421,10 +428,7 @@ impl Cluster {
                 propose(Command::SetBrokerState { broker: *broker, state: *state })
             }
             Change::RemoveBroker(broker) => propose(Command::RemoveBroker { broker: *broker }),
-            Change::Access(change) => {
-                change.check(image)?;
-                propose(change.command(image))
-            }
+            Change::Access(change) => propose(change.command(image)?),
             Change::Recover { lost, survivors } => {
                 propose(Command::Recover { lost: lost.clone(), survivors: survivors.clone() })
             }
@@ -495,12 +499,6 @@ fn is_manual_placement(change: MetadataChangeCall<'_>) -> bool {
 }
 
 fn plan_finalize(image: &Image) -> Result<Plan, Error> {
-    // Below the floor, ignore the brokers' recorded versions, because the operator vouches for the
-    // absent brokers.
-    if image.is_below_floor() {
-        let command = Command::Finalize { software: Software::floor() };
-        return Ok(Plan::Propose { command, created: None });
-    }
     let versions: Vec<(NodeId, Option<&Software>)> =
         image.brokers().map(|broker| (broker.id, image.version_of(broker.id))).collect();
     let level = |software: Option<&Software>| software.map_or(1, |software| software.level);
@@ -513,6 +511,12 @@ fn plan_finalize(image: &Image) -> Result<Plan, Error> {
             format!("broker {id} runs {version}")
         })
         .collect();
+    if image.is_below_floor() && (!behind.is_empty() || newest < FLOOR_LEVEL) {
+        // No broker of an older version runs beside this one, so the others are stopped. The floor
+        // lets the cluster serve without them.
+        let command = Command::Finalize { software: Software::floor() };
+        return Ok(Plan::Propose { command, created: None });
+    }
     if !behind.is_empty() {
         let message = format!(
             "not every broker supports feature level {newest} yet: {}; upgrade them first, or \
@@ -579,7 +583,9 @@ fn log_change(change: MetadataChangeCall<'_>, revision: u64) {
         Change::DeleteQueue(queue) => tracing::info!(queue, revision, "queue deleted"),
         Change::Origin(_) => tracing::debug!(revision, "origins of copies changed"),
         Change::DeleteTopic(topic) => tracing::info!(%topic, revision, "topic deleted"),
-        Change::AlterTopic { name, .. } => tracing::info!(topic = %name, revision, "topic altered"),
+        Change::AlterTopic { name, .. } | Change::DeclareSettings { name, .. } => {
+            tracing::info!(topic = %name, revision, "topic altered");
+        }
         Change::AlterCluster(changes) => {
             tracing::info!(?changes, revision, "cluster settings changed");
         }

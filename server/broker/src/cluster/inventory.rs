@@ -31,8 +31,7 @@ impl Cluster {
             origin: image.origins().get(topic.id).map(Origin::view),
             partitions: topic.partitions.iter().map(ends).collect(),
         });
-        let unchosen =
-            image.topics().filter(|(name, topic)| image.has_unchosen_factor(name.as_str(), topic));
+        let unchosen = image.topics().filter(|(_, topic)| image.has_unchosen_factor(topic));
         Ok(Inventory {
             cluster_id: image.cluster(),
             feature_level: image.software().level,

@@ -49,6 +49,7 @@ mod changes;
 mod claims;
 mod clocks;
 mod condition;
+mod declared;
 mod differences;
 mod event_clock;
 mod floor;
@@ -91,6 +92,7 @@ pub(super) use capacity::open_replicas_max;
 pub use capacity::{connections_max, descriptor_limit};
 pub(super) use certificates::{CheckTlsFiles, GetCertificates};
 pub(super) use condition::GetCondition;
+pub use declared::{DeclaredSetting, SettingSource};
 pub(super) use differences::{
     GetDifferences, GetDistrusted, METADATA_LOG, difference_view, move_obstacle,
 };
@@ -118,6 +120,7 @@ use liveness::Liveness;
 use parking_lot::Mutex;
 use protocol::TopicName;
 use protocol::api::{BrokerView, ClusterView, SettingView, TopicSummary};
+use protocol::levels::DECLARED_SETTINGS_LEVEL;
 use raft::{Group, GroupHealth, NodeId};
 use server_core::config::{Config, LiveConfig};
 use server_core::error::{Error, ErrorKind};
@@ -378,6 +381,13 @@ impl Cluster {
         Ok(self.setting_views(&image, image.topic(name)?))
     }
 
+    /// Returns the settings of a topic as Kafka reports them.
+    pub fn declared_settings(&self, name: &TopicName) -> Result<Vec<DeclaredSetting>, Error> {
+        let image = self.image();
+        let topic = image.topic(name)?;
+        Ok(declared::as_declared(&topic.settings, self.setting_views(&image, topic)))
+    }
+
     fn setting_views(&self, image: &Image, topic: &Topic) -> Vec<SettingView> {
         // Ignore invalid defaults here, because resetting a setting reports them.
         let defaults = topic_plans::cluster_defaults(image, &self.config(), topic);
@@ -492,7 +502,11 @@ impl Cluster {
         deadline: Instant,
     ) -> Result<Created, Error> {
         let image = self.image();
-        topic.config = topic_plans::topic_settings(&image, &topic.config).unwrap_or(topic.config);
+        if !image.has_level(DECLARED_SETTINGS_LEVEL) {
+            // A controller of an older version may not know every setting that has no effect.
+            topic.config =
+                topic_plans::topic_settings(&image, &topic.config).unwrap_or(topic.config);
+        }
         let change = match assignment {
             Some(assignment) => {
                 let partitions = *topic.partitions.get_or_insert(assignment.partition_count());
@@ -526,9 +540,15 @@ impl Cluster {
         changes: BTreeMap<String, Option<String>>,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let changes = topic_plans::topic_changes(&self.image(), &self.config(), name, &changes)
-            .unwrap_or(changes);
-        let change = Change::AlterTopic { name: name.clone(), changes };
+        let (image, name, given) = (self.image(), name.clone(), changes);
+        // Resolve the resets here, so that they have the values that this node's guard has judged.
+        let changes = topic_plans::topic_changes(&image, &self.config(), &name, &given)
+            .unwrap_or_else(|_| given.clone());
+        let change = if image.has_level(DECLARED_SETTINGS_LEVEL) {
+            Change::DeclareSettings { name, changes, given }
+        } else {
+            Change::AlterTopic { name, changes }
+        };
         self.change_and_propagate(change, deadline).await.map(drop)
     }
 
@@ -550,11 +570,11 @@ impl Cluster {
     pub fn new_topic_settings(
         &self,
         requested: &BTreeMap<String, String>,
-    ) -> Result<Vec<SettingView>, Error> {
+    ) -> Result<Vec<DeclaredSetting>, Error> {
         let (image, config) = (self.image(), self.config());
-        let settings = topic_plans::with_defaults(&image, &config, requested)?;
+        let settings = Settings::of(topic_plans::with_defaults(&image, &config, requested)?);
         let defaults = topic_plans::topic_settings(&image, &config.new_topic_settings.0)?;
-        Ok(status::setting_views(&Settings::of(settings), &defaults))
+        Ok(declared::as_declared(&settings, status::setting_views(&settings, &defaults)))
     }
 
     /// Returns the replication factor of a new topic that specifies none.

@@ -4,7 +4,6 @@ use super::calls::Change;
 use super::request::NewTopic;
 use crate::planner::requests::MoveRequest;
 use protocol::TopicName;
-use protocol::levels::REPLICA_GROWTH_LEVEL;
 use server_core::metadata::{Command, Image};
 use uuid::Uuid;
 
@@ -12,7 +11,7 @@ use uuid::Uuid;
 /// plan of the change, unless that needs none.
 pub(super) fn newly_chosen(image: &Image, change: &Change, command: Option<&Command>) -> Vec<Uuid> {
     let names = chosen(image, change);
-    if names.is_empty() || !image.has_level(REPLICA_GROWTH_LEVEL) {
+    if names.is_empty() {
         return Vec::new();
     }
     if let Some(Command::CreateTopic { id, .. } | Command::CreateCopy { id, .. }) = command {

@@ -14,13 +14,13 @@ use crate::planner::requests::REPLICATION_FACTORS;
 use protocol::TopicName;
 use protocol::api::{CopyState, TopicSummary};
 use protocol::canonical;
-use protocol::levels::SORTED_KEYS_LEVEL;
+use protocol::levels::DECLARED_SETTINGS_LEVEL;
 use server_core::config::{
     Config, ConfigError, TopicSettings, check_live, plain_value, share_defaults,
 };
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::settings::{
-    SCHEMA_REGISTRY_BUILTIN, canonical_changes, canonical_values,
+    SCHEMA_REGISTRY_BUILTIN, add_notes, canonical_changes, canonical_values,
 };
 use server_core::metadata::{Command, Image, Origin, Settings, Topic};
 use server_core::registry;
@@ -110,7 +110,8 @@ pub(super) fn topic_changes(
     Ok(changes)
 }
 
-/// Returns the settings of a new topic: the requested ones on top of the cluster's defaults.
+/// Returns the settings of a new topic: the requested ones on top of the cluster's defaults, with
+/// the notes on how they were declared.
 pub(super) fn with_defaults(
     image: &Image,
     defaults: &Config,
@@ -118,11 +119,18 @@ pub(super) fn with_defaults(
 ) -> Result<BTreeMap<String, String>, Error> {
     // The defaults may come from this node's flags, which no other node has validated.
     let defaults = topic_settings(image, &defaults.new_topic_settings.0)?;
-    let requested = topic_settings(image, requested)?;
-    let mut settings = Settings::of(requested.clone()).defaults(&defaults);
-    settings.extend(requested);
+    let own = topic_settings(image, requested)?;
+    let mut settings = Settings::of(own.clone()).defaults(&defaults);
+    settings.extend(own);
     Settings::of(settings.clone()).check_consistent()?;
-    Ok(settings)
+    if !image.has_level(DECLARED_SETTINGS_LEVEL) {
+        return Ok(settings);
+    }
+    let as_changes = |values: &BTreeMap<String, String>| -> Changes {
+        values.iter().map(|(name, value)| (name.clone(), Some(value.clone()))).collect()
+    };
+    let noted = add_notes(as_changes(&settings), &as_changes(requested))?;
+    Ok(noted.into_iter().filter_map(|(name, value)| Some((name, value?))).collect())
 }
 
 /// Plans a new topic. Without an assignment, the cluster places the replicas.
@@ -147,7 +155,7 @@ pub(super) fn plan_create(
             Err(Error::new(ErrorKind::TopicExists, message))
         };
     }
-    let settings = with_defaults(image, defaults, &requested)?;
+    let settings = with_defaults(image, defaults, &new.config)?;
     let partitions = new.partitions.unwrap_or(defaults.new_topic_partitions);
     check_partitions(image, &new.name, partitions)?;
     check_registry(&Settings::of(settings.clone()), Some((&new.name, partitions)))?;
@@ -167,7 +175,7 @@ pub(super) fn plan_create(
         };
         creation::place(image, snapshot, new)?
     };
-    let id = canonical::new_topic_id(image.has_level(SORTED_KEYS_LEVEL));
+    let id = canonical::new_topic_id(true);
     let created = Created::New(TopicSummary {
         name: new.name.to_string(),
         id,

@@ -7,7 +7,6 @@ use crate::lag::Trend;
 use crate::replicas::READ_TIMEOUT;
 use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use protocol::TopicPartition;
-use protocol::levels::GROUP_ACTIVITY_LEVEL;
 use raft::GroupId;
 use serde::{Deserialize, Serialize};
 use server_core::coordinator::GroupName;
@@ -40,9 +39,6 @@ declare_call!(GetGroupActivity => GroupActivity, 213, Safe);
 impl ConsumerGroups {
     /// Returns the activity of a group, which is empty if its coordinator cannot tell.
     pub(super) async fn activity(&self, group: &GroupName) -> GroupActivity {
-        if !self.router.image().has_level(GROUP_ACTIVITY_LEVEL) {
-            return GroupActivity::default();
-        }
         let call = GetGroupActivity(group.clone());
         self.call_coordinator(group, call, Instant::now() + READ_TIMEOUT).await.unwrap_or_default()
     }

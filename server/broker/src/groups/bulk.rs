@@ -9,7 +9,6 @@ use crate::routing::{
     Call, Lateness, NotServed, RetrySafety, Serve, Target, declare_call, plain_messages,
 };
 use protocol::api::{GroupOffset, ImportMode, OffsetsPage};
-use protocol::levels::HOLDS_LEVEL;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use raft::Offset;
 use serde::{Deserialize, Serialize};
@@ -109,11 +108,8 @@ impl ConsumerGroups {
             }
         }
         // Add the holds, because a member needs its partitions' records before its first commit.
-        // Coordinators below this feature level do not know the call.
-        if self.router.image().has_level(HOLDS_LEVEL) {
-            for (at, (offset, group)) in self.holds(partitions).await? {
-                positions.entry(at).or_default().entry(group.to_string()).or_insert(offset);
-            }
+        for (at, (offset, group)) in self.holds(partitions).await? {
+            positions.entry(at).or_default().entry(group.to_string()).or_insert(offset);
         }
         Ok(positions)
     }

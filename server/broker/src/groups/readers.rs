@@ -7,7 +7,6 @@ use super::request::starts_at_earliest;
 use crate::replicas::READ_TIMEOUT;
 use crate::routing::{Call, NotServed, Serve, Target, declare_call, plain_messages};
 use futures::{StreamExt, TryStreamExt, stream};
-use protocol::levels::ADDED_STARTS_LEVEL;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use raft::Offset;
 use serde::{Deserialize, Serialize};
@@ -80,7 +79,7 @@ impl ConsumerGroups {
     }
 
     /// Returns the offsets that nobody has used after `used_by_ms`, by partition and group. Fails
-    /// unless every coordinator responds, which one of an earlier release does not.
+    /// unless every coordinator responds.
     #[boxed]
     pub(crate) async fn expiring_offsets(
         &self,
@@ -116,9 +115,8 @@ impl ConsumerGroups {
         let (topic, topic_id, metadata_revision) = (name.clone(), topic.id, image.revision());
         let call = StartAddedPartitions { topic, topic_id, added, metadata_revision };
         let replies = self.call_coordinators(call, deadline).await;
-        // Ignore failures below this feature level, where a coordinator may not know the call.
         let failure = replies.into_iter().find_map(Result::err);
-        failure.filter(|_| image.has_level(ADDED_STARTS_LEVEL)).map_or(Ok(()), |error| {
+        failure.map_or(Ok(()), |error| {
             let message = format!(
                 "no partitions were added, because the consumer groups of topic {name} could not \
                  be prepared for them: {error}"

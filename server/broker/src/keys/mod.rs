@@ -23,7 +23,6 @@ pub(crate) use indexer::{Indexer, KeepIndex};
 use crate::replicas::{KEY_WAIT_MAX, READ_TIMEOUT, Replicas, undecided_key};
 use crate::routing::Router;
 use bytes::Bytes;
-use protocol::levels::KEYS_LEVEL;
 use protocol::partitioner::{Murmur2, Partitioner};
 use protocol::{PartitionId, TopicName};
 use query::TopicQuery;
@@ -92,13 +91,13 @@ impl Keys {
         Self { router, replicas, watches }
     }
 
-    /// Fails unless the cluster can serve requests for a key of this size.
-    pub fn check(&self, key: &[u8]) -> Result<(), Error> {
+    /// Fails if a key is too long for requests by key.
+    pub fn check(key: &[u8]) -> Result<(), Error> {
         if key.len() > KEY_BYTES_MAX {
             let message = format!("the key has {} bytes; the limit is {KEY_BYTES_MAX}", key.len());
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
-        self.router.image().require_level(KEYS_LEVEL, "a request by key")
+        Ok(())
     }
 
     /// Chooses the partition for the next record of a key, or fails at `deadline`.
@@ -109,7 +108,7 @@ impl Keys {
         deadline: Instant,
     ) -> Result<KeyPlacement, Error> {
         if let Some(partition) = address.partition {
-            self.check(&address.key)?;
+            Self::check(&address.key)?;
             self.router.partition(&address.topic, partition)?;
             return Ok(KeyPlacement { partition, hashed_over: None });
         }
@@ -124,7 +123,7 @@ impl Keys {
     /// Finds the newest record of a key.
     #[boxed]
     pub async fn find(&self, address: &KeyAddress, lookup: Lookup) -> Result<FoundKey, Error> {
-        self.check(&address.key)?;
+        Self::check(&address.key)?;
         let _permit = self.replicas.admission().fetch()?;
         let deadline = Instant::now() + KEY_WAIT_MAX + READ_TIMEOUT;
         let topic = || self.router.image().topic(&address.topic).cloned();

@@ -4,7 +4,7 @@ use super::model::{GIB, Model, nodes};
 use super::requests::{self, MoveRequest};
 use super::{Condition, Goals, History, Reason, placements, plan, racks, voters, what_if};
 use protocol::api::RepairOutlook;
-use protocol::levels::REPLICA_GROWTH_LEVEL;
+use protocol::levels::FLOOR_LEVEL;
 use raft::{GroupId, NodeId};
 use server_core::metadata::image::SingleReplicaChoice;
 use server_core::metadata::{Command, MoveCause, NewPlacement, Software, placement};
@@ -356,12 +356,12 @@ fn a_single_replica_that_nobody_chose_grows_once_three_brokers_can_hold_it() {
     };
     let nothing: Event = |_| {};
     for (racks, level, event, added, obstacles) in [
-        ("---", REPLICA_GROWTH_LEVEL, nothing, vec![3, 3], 0),
-        ("-----", REPLICA_GROWTH_LEVEL, nothing, vec![3, 3], 0),
-        ("--", REPLICA_GROWTH_LEVEL, nothing, vec![], 0),
-        ("---", REPLICA_GROWTH_LEVEL - 1, nothing, vec![], 0),
-        ("---", REPLICA_GROWTH_LEVEL, choose, vec![], 0),
-        ("---", REPLICA_GROWTH_LEVEL, lose_third, vec![], 1),
+        ("---", FLOOR_LEVEL, nothing, vec![3, 3], 0),
+        ("-----", FLOOR_LEVEL, nothing, vec![3, 3], 0),
+        ("--", FLOOR_LEVEL, nothing, vec![], 0),
+        ("---", FLOOR_LEVEL - 1, nothing, vec![], 0),
+        ("---", FLOOR_LEVEL, choose, vec![], 0),
+        ("---", FLOOR_LEVEL, lose_third, vec![], 1),
     ] {
         let mut model = Model::new(racks, 100);
         model.image.apply(Command::Finalize { software: Software::current(level) }).unwrap();

@@ -125,7 +125,9 @@ impl Call for Settle {
                 RetrySafety::Idempotent
             }
             // A retry would report the lock as lost, although the first attempt took effect.
-            Disposition::Release { .. } | Disposition::Reject { .. } => RetrySafety::NonIdempotent,
+            Disposition::Release { .. }
+            | Disposition::Reject { .. }
+            | Disposition::Postpone { .. } => RetrySafety::NonIdempotent,
         }
     }
 

@@ -14,7 +14,6 @@ use super::reader::{Chunk, LogRecord};
 use crate::routing::NotServed;
 use futures::future::join_all;
 use protocol::TopicName;
-use protocol::levels::BULK_LETTERS_LEVEL;
 use server_core::error::{Error, ErrorKind};
 use server_core::queue::{DyingRecord, QueueSettings, names};
 use server_core::tasks::blocking;
@@ -68,16 +67,14 @@ impl Queues {
     /// Writes the dead letters of a leader. It never returns.
     pub(super) async fn write_dead_letters(&self, leader: &Arc<QueueLeader>) {
         loop {
-            let has_bulk = self.router.image().has_level(BULK_LETTERS_LEVEL);
-            let count = if has_bulk { BULK_LETTERS_MAX } else { SINGLE_LETTERS_MAX };
             let dying: Vec<_> =
-                leader.update(|dispatcher, _| dispatcher.dying().take(count).collect());
+                leader.update(|dispatcher, _| dispatcher.dying().take(BULK_LETTERS_MAX).collect());
             if dying.is_empty() {
                 leader.state.lock().dead_letter_error = None;
                 leader.has_dying.notified().await;
                 continue;
             }
-            let error = match Box::pin(self.write_next(leader, dying, has_bulk)).await {
+            let error = match Box::pin(self.write_next(leader, dying)).await {
                 Ok(()) => None,
                 Err(NotServed::Failed(error) | NotServed::Removed(error)) => Some(error.message),
                 Err(NotServed::NotLeader { .. }) => {
@@ -102,7 +99,6 @@ impl Queues {
         &self,
         leader: &Arc<QueueLeader>,
         dying: Vec<DyingRecord>,
-        has_bulk: bool,
     ) -> Result<(), NotServed> {
         if planted!(DeadBeforeDeadLetter) {
             leader.update(|dispatcher, _| {
@@ -115,15 +111,13 @@ impl Queues {
         let _writer = self.dead_letter_writers.acquire().await;
         let mut failures = self.read_failures(leader, dying).await?;
         let settings = &leader.update(|dispatcher, _| Arc::clone(&dispatcher.settings));
-        if has_bulk {
-            let stored = self.write_in_bulk(leader, settings, &failures).await;
-            leader.update(|dispatcher, _| {
-                for offset in &stored {
-                    dispatcher.mark_dead(*offset);
-                }
-            });
-            failures.retain(|it| !stored.contains(&it.dying.offset));
-        }
+        let stored = self.write_in_bulk(leader, settings, &failures).await;
+        leader.update(|dispatcher, _| {
+            for offset in &stored {
+                dispatcher.mark_dead(*offset);
+            }
+        });
+        failures.retain(|it| !stored.contains(&it.dying.offset));
         failures.truncate(SINGLE_LETTERS_MAX);
         // The letters of one key keep the order of their offsets. The others are independent.
         let mut by_key: BTreeMap<_, Vec<_>> = BTreeMap::new();

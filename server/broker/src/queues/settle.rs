@@ -7,6 +7,7 @@ use crate::routing::{NotServed, Serve, Target};
 use futures::{StreamExt, stream};
 use protocol::TopicPartition;
 use protocol::api::{QUEUE_RECORDS_MAX, REJECT_REASON_BYTES_MAX, ReceiptStatus};
+use protocol::levels::POSTPONE_LEVEL;
 use raft::GroupId;
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::Queue;
@@ -40,6 +41,9 @@ impl Queues {
             Disposition::Release { delay_ms } => {
                 check_range("delay_ms", *delay_ms, &(0..=DELAY_MS_MAX))
             }
+            Disposition::Postpone { delay_ms } => {
+                check_range("delay_ms", Some(*delay_ms), &(0..=DELAY_MS_MAX))
+            }
             Disposition::Reject { reason } => check_range(
                 "the length of reason",
                 reason.as_ref().map(String::len),
@@ -66,6 +70,9 @@ impl Queues {
         deadline: Instant,
     ) -> Result<Vec<ReceiptStatus>, Error> {
         Self::check_settle(queue, receipts, disposition)?;
+        if matches!(disposition, Disposition::Postpone { .. }) {
+            self.router.image().require_level(POSTPONE_LEVEL, "a delay that counts no delivery")?;
+        }
         let mut by_cursor: BTreeMap<(GroupId, u64), Vec<(u64, u64)>> = BTreeMap::new();
         for receipt in receipts {
             by_cursor

@@ -13,7 +13,6 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use protocol::api::Isolation;
 use protocol::batch::RecordBatch;
-use protocol::levels::MOMENTS_LEVEL;
 use protocol::{PartitionId, TopicName};
 use raft::{NotAppended, Offset, Outcome};
 use serde::{Deserialize, Serialize};
@@ -107,7 +106,6 @@ impl Replicas {
         let _permit = self.admission.fetch()?;
         let deadline = Instant::now() + READ_TIMEOUT + transfer_time;
         if isolation == Isolation::Uncommitted {
-            self.router.image().require_level(MOMENTS_LEVEL, "an uncommitted read with markers")?;
             let send = |call| self.router.route(self, &target, ReadUndecided(call), deadline);
             return Box::pin(self.read_within_memory(&target, call, deadline, send)).await;
         }

@@ -20,12 +20,11 @@ use super::normalize::validate_copies;
 use crate::routing::{Call, Lateness, Message, NotServed, RetrySafety, Serve, Target};
 use bytes::Bytes;
 use protocol::batch::RecordBatch;
-use protocol::levels::MOMENTS_LEVEL;
 use protocol::{PartitionId, TopicName};
 use raft::{NotAppended, Offset, Outcome};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::settings::BATCH_BYTES_MAX;
-use server_core::partition::{COPIED_ABORT_SEQUENCE, Freshness, LogEnds, Partition};
+use server_core::partition::{Freshness, LogEnds, Partition};
 use server_core::tasks::boxed;
 use std::convert::identity;
 use std::io;
@@ -199,9 +198,6 @@ impl Replicas {
         let check =
             if keeps_transactions { check_with_transaction } else { RecordBatch::check_copied };
         let batches = validate_copies(&target.name, call.batches, check).await?;
-        if batches.iter().any(|it| it.is_control() && it.base_sequence() == COPIED_ABORT_SEQUENCE) {
-            self.router.image().require_level(MOMENTS_LEVEL, "copying an abort marker")?;
-        }
         loop {
             let ends =
                 partition.log_ends(Freshness::Linearizable, deadline).await.map_err(to_error)?;

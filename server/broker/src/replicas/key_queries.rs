@@ -7,7 +7,6 @@ use crate::routing::{
 };
 use bytes::Bytes;
 use protocol::batch::{BatchError, RecordBatch};
-use protocol::levels::KEYS_LEVEL;
 use raft::{GroupId, LeaderClaim};
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
@@ -149,7 +148,6 @@ impl Replicas {
         key: Bytes,
         offsets: Range<u64>,
     ) -> Option<Fetched> {
-        self.router.image().has_level(KEYS_LEVEL).then_some(())?;
         let target = self.router.partition(&fetch.topic, fetch.partition).ok()?;
         let from = offsets.start;
         let call = QueryKey {

@@ -70,12 +70,6 @@ impl Serve<AppendBatch> for Replicas {
         call: AppendBatch,
         deadline: Instant,
     ) -> Result<Produced, NotServed> {
-        // Only version 0.6.0 sends a one-shot call, and only while its metadata is behind. Refuse
-        // the call, because a stamped attempt may have come first.
-        if call.is_one_shot() {
-            let message = "the feature level was raised during the request";
-            return Err(Error::new(ErrorKind::NotReady, message).into());
-        }
         Ok(self.append_local(target, call, Writer::Client, deadline).await?.produced)
     }
 }

@@ -175,7 +175,7 @@ impl Replicas {
 
     /// Appends dead letters, each to the partition that its key hashes to, with one call for each
     /// step and partition. Returns the indexes of those that are known to be stored: all or none of
-    /// a partition's. It needs [`protocol::levels::BULK_LETTERS_LEVEL`].
+    /// a partition's.
     ///
     /// Appends nothing unless all claims succeed. A claim fails if the topic has gained partitions
     /// since an earlier attempt, and only [`Self::append_letter`] can resume that attempt.

@@ -40,6 +40,8 @@ const INLINE_DECOMPRESSED_BYTES_MAX: usize = 16 << 10;
 struct BatchRequirements {
     requires_keys: bool,
     codec: Compression,
+    /// The limit for each record, which applies only if the batch is compressed.
+    record_bytes_max: Option<u64>,
     /// The timestamp bounds and the current time. Every record is checked only if there is a lower
     /// bound.
     timestamp_bounds: Option<(TimestampBounds, i64)>,
@@ -47,9 +49,12 @@ struct BatchRequirements {
 
 impl BatchRequirements {
     fn new(settings: &Settings, codec: Compression, now_ms: i64) -> Self {
+        let stored_codec = settings.compression().unwrap_or(codec);
+        let is_compressed = codec != Compression::None || stored_codec != Compression::None;
         Self {
             requires_keys: settings.cleaning().is_some(),
-            codec: settings.compression().unwrap_or(codec),
+            codec: stored_codec,
+            record_bytes_max: settings.decompressed_record_bytes_max().filter(|_| is_compressed),
             timestamp_bounds: match settings.timestamp_type() {
                 TimestampType::CreateTime => Some((settings.timestamp_bounds(), now_ms)),
                 TimestampType::LogAppendTime => None,
@@ -62,10 +67,24 @@ impl BatchRequirements {
         if self.requires_keys && record.key.is_none() {
             return Err(missing_key(name, index));
         }
+        let bytes = record.encoded_fields().len();
+        if let Some(max) = self.record_bytes_max
+            && u64::try_from(bytes).is_ok_and(|bytes| bytes > max)
+        {
+            let message = format!(
+                "{name}: record {index} has {bytes} bytes without compression; \
+                 max.decompressed.message.bytes is {max}"
+            );
+            return Err(Error::new(ErrorKind::InvalidRecord, message));
+        }
         match self.timestamp_bounds.filter(|(bounds, now)| !bounds.allow(record.timestamp, *now)) {
             Some((bounds, _)) => Err(timestamp_out_of_range(name, record.timestamp, bounds)),
             None => Ok(()),
         }
+    }
+
+    fn checks_each_record(&self) -> bool {
+        self.requires_keys || self.record_bytes_max.is_some() || self.checks_each_timestamp()
     }
 
     fn checks_each_timestamp(&self) -> bool {
@@ -159,7 +178,7 @@ pub(super) async fn normalize_batch(
         return Err(timestamp_out_of_range(name, batch.max_timestamp(), bounds));
     }
     let is_plain = codec == Compression::None && batch.bytes().len() <= INLINE_DECODE_BYTES_MAX;
-    let needs_records = required.requires_keys || required.checks_each_timestamp();
+    let needs_records = required.checks_each_record();
     let batch = if required.codec == codec && (!needs_records || is_plain) {
         conform(name, batch, required)?
     } else {
@@ -253,7 +272,7 @@ fn conform(
     required: BatchRequirements,
 ) -> Result<RecordBatch, Error> {
     let to_error = |error: BatchError| invalid_batch(name, &error);
-    if required.requires_keys || required.checks_each_timestamp() {
+    if required.checks_each_record() {
         let records = decompression::decode(&batch).map_err(to_error)?;
         for (index, record) in records.iter().enumerate() {
             required.check(name, index, &record.map_err(to_error)?)?;

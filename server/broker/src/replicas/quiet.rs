@@ -8,7 +8,6 @@ use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use protocol::api::Isolation;
-use protocol::levels::SHARED_WAIT_LEVEL;
 use raft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use server_core::fan_out::join_all;
@@ -71,12 +70,11 @@ impl Replicas {
         fetches: &[Fetch],
     ) -> (Vec<Vec<SharedFetch>>, Vec<usize>) {
         let image = self.router.image();
-        let can_share = source == ReadSource::Leader && image.has_level(SHARED_WAIT_LEVEL);
         let share = |index: usize, fetch: &Fetch| {
             let FetchFrom::Offset(offset) = fetch.from else { return None };
             let group = image.partition(&fetch.topic, fetch.partition).ok()?.1.group;
             let leader = self.router.likely_leader(group)?;
-            (can_share && fetch.freshness == Freshness::Leader)
+            (source == ReadSource::Leader && fetch.freshness == Freshness::Leader)
                 .then_some((leader, SharedFetch { index, group, offset }))
         };
         let mut by_leader = BTreeMap::<NodeId, Vec<SharedFetch>>::new();

@@ -277,8 +277,7 @@ pub(crate) fn encode_reply<R: Message>(reply: R) -> Vec<Bytes> {
     with_batches(&encoder.into_bytes(), batches)
 }
 
-/// Encodes an error reply as a list of buffers. Its details take the place of record batches, which
-/// release 0.6.0 ignores after an error, so they need no feature level.
+/// Encodes an error reply as a list of buffers. Its details take the place of record batches.
 pub(crate) fn encode_not_served(error: &NotServed) -> Vec<Bytes> {
     let mut buffers = encode_parts(&Err::<(), _>(error), Vec::new());
     if let NotServed::Failed(Error { details, .. }) = error

@@ -32,7 +32,7 @@ impl Serve<ConfirmRevision> for Router {
 
 impl Router {
     /// Returns an image with every change that was committed before this call. Concurrent callers
-    /// share a round trip. Requires feature level 8.
+    /// share a round trip.
     pub(crate) async fn linearizable_image(&self, deadline: Instant) -> Result<Arc<Image>, Error> {
         let round = async {
             let controller = Target::metadata(self.image().brokers().map(|it| it.id).collect());

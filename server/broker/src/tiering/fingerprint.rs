@@ -14,7 +14,6 @@
 
 use super::Tiering;
 use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
-use protocol::levels::FINGERPRINT_LEVEL;
 use serde::{Deserialize, Serialize};
 use server_core::fan_out::join_all;
 use server_core::metadata::{Identity, METADATA_GROUP};
@@ -167,7 +166,7 @@ impl Tiering {
 
     /// Returns whether this node must not add a generation.
     pub(super) fn may_be_clone(&self) -> bool {
-        self.router.image().has_level(FINGERPRINT_LEVEL) && self.is_confirmed() == Some(false)
+        self.is_confirmed() == Some(false)
     }
 
     pub(super) fn confirm_fingerprint(&self) {
@@ -180,7 +179,8 @@ impl Tiering {
     pub(super) async fn save_fingerprint(&self) -> bool {
         let _saving = self.fingerprint_lock.lock().await;
         let Some(is_confirmed) = self.is_confirmed() else { return true };
-        if !self.router.image().has_level(FINGERPRINT_LEVEL) {
+        // The previous version must still be able to start on this directory.
+        if self.router.image().is_below_floor() {
             return false;
         }
         let unsaved = self.location.lock().fingerprint.as_ref().and_then(NodeFingerprint::unsaved);

@@ -5,7 +5,6 @@ use super::{Tiering, check_interval};
 use crate::cluster::has_tiered_topic;
 use crate::transactions::Transactions;
 use protocol::api::{Moment, MomentEnds};
-use protocol::levels::MOMENTS_LEVEL;
 use raft::GroupId;
 use server_core::config::Config;
 use server_core::metadata::Image;
@@ -49,7 +48,7 @@ impl Tiering {
                 stored.clear();
             }
             let image = self.router.image();
-            if !(self.is_keeper() && image.has_level(MOMENTS_LEVEL) && has_tiered_topic(&image)) {
+            if !(self.is_keeper() && has_tiered_topic(&image)) {
                 continue;
             }
             // Check for new commits without a barrier first, so that a cluster without transactions

@@ -6,7 +6,6 @@
 use super::Transactions;
 use super::coordinator::Leader;
 use crate::routing::NotServed;
-use protocol::levels::KEY_ARCHIVE_LEVEL;
 use raft::{Group, Offset};
 use server_core::coordinator::transactions::{self as state, RequestKey, key_reused};
 use server_core::error::{Error, ErrorKind};
@@ -19,12 +18,9 @@ const IDEMPOTENCY_WINDOW: Duration = Duration::from_mins(10);
 impl Leader<'_> {
     /// Returns whether the archive has the request. Otherwise, makes room for its key.
     pub(super) async fn is_archived(&self, key: RequestKey) -> Result<bool, NotServed> {
-        let Transactions { router, replicas, cluster, .. } = self.transactions;
+        let Transactions { replicas, cluster, .. } = self.transactions;
         let reader = &self.coordinator.state;
         let archive = &reader.archive;
-        if !router.image().has_level(KEY_ARCHIVE_LEVEL) && !archive.is_in_use() {
-            return Ok(false);
-        }
         let context = ArchiveContext {
             group: &self.coordinator.group,
             memory: &replicas.node_memory().key_indexes,

@@ -14,7 +14,6 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use protocol::api::{CopyState, Moment, MomentEnds, MomentTopic, RoundState};
 use protocol::batch::Decision;
-use protocol::levels::MOMENTS_LEVEL;
 use raft::GroupId;
 use serde::{Deserialize, Serialize};
 use server_core::coordinator::transactions::Action;
@@ -145,7 +144,6 @@ impl Transactions {
     /// writing transactions.
     #[boxed]
     pub async fn take_moment(&self) -> Result<Moment, Error> {
-        self.router.image().require_level(MOMENTS_LEVEL, "a moment")?;
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
         self.await_metadata(deadline).await?;
         let before = self.router.image();

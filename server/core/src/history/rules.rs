@@ -16,6 +16,8 @@ pub(crate) const TIER_MANIFESTS_LEVEL: u32 = 6;
 pub(crate) const REQUEST_KEYS_LEVEL: u32 = 7;
 /// From this level on, the deletion of `_schemas` is recorded.
 pub(crate) const LOST_SCHEMAS_LEVEL: u32 = 7;
+/// From this level on, the topics whose single replica was chosen are recorded.
+pub(crate) const REPLICA_GROWTH_LEVEL: u32 = 8;
 
 /// The groups that a coordinator admits in an entry without a prefix, as written below level 6.
 pub(crate) const SMALL_GROUPS_MAX: usize = 1000;

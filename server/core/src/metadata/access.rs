@@ -331,7 +331,7 @@ mod tests {
         let mut table = AccessTable::default();
         table.change_rules(["bo", "bob", "bobby", "*"].map(allow).to_vec(), &[]);
         let owner = QuotaOwner { user: Some("bob".to_owned()), ..QuotaOwner::default() };
-        table.set_quota(owner, Quota { request_percentage: Some(1), ..Quota::default() });
+        table.set_quota(owner, Quota { request_percentage: Some(1.into()), ..Quota::default() });
         assert_eq!(table.delete_user(bob.clone(), 7), Ok(true));
         assert_eq!(table.delete_user(bob.clone(), 9), Ok(false), "a retry changes nothing");
         assert!(table.rules().eq(&["*", "bo", "bobby"].map(allow)) && !table.has_quotas());

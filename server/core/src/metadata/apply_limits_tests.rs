@@ -84,7 +84,7 @@ fn users_and_their_rights_take_fixed_shares_of_12_mib() {
     });
     assert_cost(image, 127, 127, |_| Command::SetQuota {
         owner: QuotaOwner { user: Some("u".to_owned()), ..QuotaOwner::default() },
-        quota: Quota { request_percentage: Some(1), ..Quota::default() },
+        quota: Quota { request_percentage: Some(1.into()), ..Quota::default() },
     });
     assert_cost(image, 0, -400, |_| Command::DeleteUser { name: user("u"), at_ms: 0 });
 }

@@ -1,6 +1,7 @@
 //! Topic settings: the configured values as text, and the effective values parsed into their types.
 
 mod canonical;
+mod declared;
 mod defaults;
 mod ignored;
 mod syntax;
@@ -9,6 +10,7 @@ mod tiering;
 
 pub use canonical::is_satisfied;
 pub use canonical::{canonical_changes, canonical_values};
+pub use declared::add_notes;
 pub use ignored::IgnoredSetting;
 pub use syntax::list;
 pub use table::{BATCH_BYTES_MAX, SCHEMA_REGISTRY_BUILTIN, Setting, TABLE, TIER_SETTINGS};
@@ -22,12 +24,13 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use table::{
-    ACKS_ONE_POLICY, CLEANUP_POLICY, COMPRESSION_TYPE, DELETE_RETENTION_MS, FLUSH_MESSAGES,
-    FLUSH_MS, FLUSH_POLICY, IDEMPOTENCY_WINDOW_MS, KEY_INDEX, KEY_SCHEMA_VALIDATION, LEADER_RACK,
-    LIMIT_MAX, MAX_COMPACTION_LAG_MS, MAX_MESSAGE_BYTES, MESSAGE_TIMESTAMP_AFTER_MAX_MS,
-    MESSAGE_TIMESTAMP_BEFORE_MAX_MS, MESSAGE_TIMESTAMP_TYPE, MIN_CLEANABLE_DIRTY_RATIO,
-    MIN_COMPACTION_LAG_MS, MIN_INSYNC_REPLICAS, REMOTE_STORAGE_ENABLE, RETENTION_BYTES,
-    RETENTION_MS, SEGMENT_BYTES, SEGMENT_MS, VALUE_SCHEMA_VALIDATION,
+    ACKS_ONE_POLICY, CLEANUP_POLICY, COMPRESSION_TYPE, DECOMPRESSED_RECORD_BYTES_MAX,
+    DELETE_RETENTION_MS, FLUSH_MESSAGES, FLUSH_MS, FLUSH_POLICY, IDEMPOTENCY_WINDOW_MS, KEY_INDEX,
+    KEY_SCHEMA_VALIDATION, LEADER_RACK, LIMIT_MAX, MAX_COMPACTION_LAG_MS, MAX_DECOMPRESSED_BYTES,
+    MAX_MESSAGE_BYTES, MESSAGE_TIMESTAMP_AFTER_MAX_MS, MESSAGE_TIMESTAMP_BEFORE_MAX_MS,
+    MESSAGE_TIMESTAMP_TYPE, MIN_CLEANABLE_DIRTY_RATIO, MIN_COMPACTION_LAG_MS, MIN_INSYNC_REPLICAS,
+    REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_MS, SEGMENT_BYTES, SEGMENT_MS,
+    VALUE_SCHEMA_VALIDATION,
 };
 
 /// The settings of a topic: the explicitly set values by name, and the effective values. The values
@@ -45,6 +48,7 @@ struct EffectiveSettings {
     flush: FlushPolicy,
     roll: Roll,
     batch_bytes_max: usize,
+    decompressed_record_bytes_max: Option<u64>,
     idempotency_window: Duration,
     retention: Retention,
     cleaning: Option<CompactionPolicy>,
@@ -174,6 +178,9 @@ impl Settings {
     #[must_use]
     pub fn with(&self, changes: &BTreeMap<String, Option<String>>) -> Self {
         let mut overrides = self.overrides.clone();
+        for note in changes.keys().flat_map(|name| declared::notes_of(name)) {
+            overrides.remove(&note);
+        }
         for (name, value) in changes {
             match value {
                 Some(value) => overrides.insert(name.clone(), value.clone()),
@@ -185,6 +192,11 @@ impl Settings {
 
     /// Returns the names and values of the explicitly set settings.
     pub fn iter(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.stored().filter(|(name, _)| !declared::is_note(name))
+    }
+
+    /// Returns all stored entries, including the notes on how they were declared.
+    pub(super) fn stored(&self) -> impl Iterator<Item = (&String, &String)> {
         self.overrides.iter()
     }
 
@@ -246,6 +258,11 @@ impl Settings {
     /// Returns the maximum size of a record batch, in bytes.
     pub fn batch_bytes_max(&self) -> usize {
         self.values.batch_bytes_max
+    }
+
+    /// Returns the maximum size of a record in a compressed batch, if the topic limits it.
+    pub fn decompressed_record_bytes_max(&self) -> Option<u64> {
+        self.values.decompressed_record_bytes_max
     }
 
     /// Returns the extra time that a request between brokers gets to transfer the topic's largest
@@ -419,6 +436,9 @@ impl EffectiveSettings {
                 bytes: texts.limit(SEGMENT_BYTES).map(|bytes| bytes.min(SEGMENT_BYTES_MAX)),
                 ms: Some(texts.number(SEGMENT_MS)),
             },
+            decompressed_record_bytes_max: texts
+                .limit(MAX_DECOMPRESSED_BYTES)
+                .filter(|bytes| *bytes < DECOMPRESSED_RECORD_BYTES_MAX),
             batch_bytes_max: size(MAX_MESSAGE_BYTES),
             idempotency_window: Duration::from_millis(texts.number(IDEMPOTENCY_WINDOW_MS)),
             retention: if is_compacted_only || policy.is_empty() {

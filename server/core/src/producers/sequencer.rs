@@ -67,8 +67,6 @@ struct Inner {
     term: Term,
     /// Whether `term` replaced an earlier term in which producers wrote.
     has_leader_changed: bool,
-    /// Whether entries must be archived before they are evicted.
-    archives: bool,
     /// When a claim was last released, so that its producer had to send the batch again.
     released: Option<Instant>,
     pending: BTreeMap<ProducerId, PendingProducerBatches>,
@@ -169,8 +167,7 @@ impl ProducerStateManager {
             return ClaimResult::Unchecked;
         };
         let is_new = previous.is_none() && !inner.table.contains(id);
-        let lacks_room =
-            is_new && inner.archives && inner.table.headroom(id) <= inner.pending.len();
+        let lacks_room = is_new && inner.table.headroom(id) <= inner.pending.len();
         let is_placed = previous.is_none_or(|previous| previous.is_placed);
         match (verdict, gap_wait) {
             (SequenceVerdict::Duplicate(base_offset), _) => ClaimResult::Duplicate(base_offset),
@@ -226,29 +223,21 @@ impl ProducerStateManager {
         self.archive.find(ArchivedBatch::id_of(batch), |it| it.concerns(batch))
     }
 
-    /// Returns the work that a batch needs before its claim, if any. `has_level` is whether the
-    /// cluster allows archives.
-    pub fn archive_work(
-        &self,
-        batch: &Sequenced,
-        has_level: impl FnOnce() -> bool,
-    ) -> Option<ArchiveWork> {
+    /// Returns the work that a batch needs before its claim, if any.
+    pub fn archive_work(&self, batch: &Sequenced) -> Option<ArchiveWork> {
         let id = ProducerId::new(batch.producer_id)?;
-        let mut inner = self.lock();
+        let inner = self.lock();
         // Look up a one-shot key even if the table has it, because the next key may evict it.
         if !id.is_one_shot() && inner.table.contains(id) {
             return None;
         }
-        inner.archives = inner.archives || has_level() || self.archive.is_in_use();
         let in_flight = inner.pending.len();
-        inner.archives.then(|| {
-            if !inner.table.is_run_due(id, in_flight) {
-                ArchiveWork::LookUp
-            } else if inner.table.headroom(id) > in_flight + RUN_KEYS / 2 {
-                ArchiveWork::Extend
-            } else {
-                ArchiveWork::AwaitRoom
-            }
+        Some(if !inner.table.is_run_due(id, in_flight) {
+            ArchiveWork::LookUp
+        } else if inner.table.headroom(id) > in_flight + RUN_KEYS / 2 {
+            ArchiveWork::Extend
+        } else {
+            ArchiveWork::AwaitRoom
         })
     }
 

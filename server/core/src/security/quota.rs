@@ -4,6 +4,7 @@
 
 use super::user::UserName;
 use crate::error::{Error, ErrorKind};
+use protocol::api::QuotaLimit;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -14,11 +15,13 @@ pub const DEFAULT_ENTITY: &str = "*";
 pub const NAME_BYTES_MAX: usize = 255;
 /// The minimum byte rate. A lower rate would effectively block a client permanently.
 const BYTE_RATE_MIN: u64 = 1024;
+/// The amount that one partition costs in a quota of mutations, whose rate may have a fraction.
+pub const MUTATION_COST: usize = 1000;
 /// The burst window for partition mutations, in seconds. It matches Kafka's default.
 const MUTATION_BURST_SECONDS: u32 = 11;
 
 /// A quantity that a quota can limit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum QuotaKind {
     /// Bytes that a client produces.
     Produced,
@@ -26,7 +29,7 @@ pub enum QuotaKind {
     Fetched,
     /// Microseconds of thread time that a client's requests use.
     Busy,
-    /// Partitions that a client creates or deletes.
+    /// Partitions that a client creates or deletes, each of which costs [`MUTATION_COST`].
     Mutations,
     /// New connections from an IP address.
     Connections,
@@ -58,9 +61,11 @@ pub struct Quota {
     /// The maximum fetch rate, in bytes per second.
     pub fetch_bytes_per_second: Option<u64>,
     /// The maximum request time, as a percentage of one thread; 200 is two full threads.
-    pub request_percentage: Option<u64>,
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<f64>))]
+    pub request_percentage: Option<QuotaLimit>,
     /// The maximum number of partitions created or deleted per second.
-    pub controller_mutation_rate: Option<u64>,
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<f64>))]
+    pub controller_mutation_rate: Option<QuotaLimit>,
     /// The maximum number of new connections per second from an IP address.
     pub connection_creation_rate: Option<u64>,
 }
@@ -90,10 +95,12 @@ impl QuotaKind {
         }
     }
 
-    fn limit_min(self) -> u64 {
+    /// Returns the lowest limit, in thousandths.
+    fn thousandths_min(self) -> u64 {
         match self {
-            Self::Produced | Self::Fetched => BYTE_RATE_MIN,
-            Self::Busy | Self::Mutations | Self::Connections => 1,
+            Self::Produced | Self::Fetched => BYTE_RATE_MIN * 1000,
+            Self::Connections => 1000,
+            Self::Busy | Self::Mutations => 1,
         }
     }
 }
@@ -167,37 +174,53 @@ impl QuotaOwner {
 
 impl Quota {
     /// Returns the limit on one quantity, if it is set.
-    pub fn of(&self, kind: QuotaKind) -> Option<u64> {
+    pub fn of(&self, kind: QuotaKind) -> Option<QuotaLimit> {
         match kind {
-            QuotaKind::Produced => self.produce_bytes_per_second,
-            QuotaKind::Fetched => self.fetch_bytes_per_second,
+            QuotaKind::Produced => self.produce_bytes_per_second.map(QuotaLimit::from),
+            QuotaKind::Fetched => self.fetch_bytes_per_second.map(QuotaLimit::from),
             QuotaKind::Busy => self.request_percentage,
             QuotaKind::Mutations => self.controller_mutation_rate,
-            QuotaKind::Connections => self.connection_creation_rate,
+            QuotaKind::Connections => self.connection_creation_rate.map(QuotaLimit::from),
         }
     }
 
-    /// Sets or removes the limit on one quantity.
-    pub fn set(&mut self, kind: QuotaKind, limit: Option<u64>) {
-        *match kind {
-            QuotaKind::Produced => &mut self.produce_bytes_per_second,
-            QuotaKind::Fetched => &mut self.fetch_bytes_per_second,
-            QuotaKind::Busy => &mut self.request_percentage,
-            QuotaKind::Mutations => &mut self.controller_mutation_rate,
-            QuotaKind::Connections => &mut self.connection_creation_rate,
-        } = limit;
+    /// Sets or removes the limit on one quantity. Fails for a fraction of bytes or connections.
+    pub fn set(&mut self, kind: QuotaKind, limit: Option<QuotaLimit>) -> Result<(), Error> {
+        let whole = |limit: QuotaLimit| {
+            limit.whole().ok_or_else(|| {
+                let message = format!("{} {limit}: expected a whole number", kind.kafka_name());
+                Error::new(ErrorKind::InvalidRequest, message)
+            })
+        };
+        match kind {
+            QuotaKind::Produced => self.produce_bytes_per_second = limit.map(whole).transpose()?,
+            QuotaKind::Fetched => self.fetch_bytes_per_second = limit.map(whole).transpose()?,
+            QuotaKind::Busy => self.request_percentage = limit,
+            QuotaKind::Mutations => self.controller_mutation_rate = limit,
+            QuotaKind::Connections => {
+                self.connection_creation_rate = limit.map(whole).transpose()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a limit has a fraction.
+    pub fn has_fraction(&self) -> bool {
+        QuotaKind::ALL.into_iter().filter_map(|kind| self.of(kind)).any(|it| it.whole().is_none())
     }
 
     /// Returns the token bucket rate for one quantity, if it is limited.
     pub fn rate(&self, kind: QuotaKind) -> Option<Rate> {
-        let limit = self.of(kind)?;
+        let thousandths = self.of(kind)?.thousandths();
         Some(match kind {
             QuotaKind::Produced | QuotaKind::Fetched | QuotaKind::Connections => {
-                Rate { per_second: limit, seconds: 1 }
+                Rate { per_second: thousandths / 1000, seconds: 1 }
             }
-            // One percent of a second is 10,000 microseconds.
-            QuotaKind::Busy => Rate { per_second: limit.saturating_mul(10_000), seconds: 1 },
-            QuotaKind::Mutations => Rate { per_second: limit, seconds: MUTATION_BURST_SECONDS },
+            // A thousandth of a percent of a second is ten microseconds.
+            QuotaKind::Busy => Rate { per_second: thousandths.saturating_mul(10), seconds: 1 },
+            QuotaKind::Mutations => {
+                Rate { per_second: thousandths, seconds: MUTATION_BURST_SECONDS }
+            }
         })
     }
 
@@ -213,8 +236,9 @@ impl Quota {
         for kind in QuotaKind::ALL {
             let Some(limit) = self.of(kind) else { continue };
             let name = kind.kafka_name();
-            let min = kind.limit_min();
-            if limit < min {
+            let min = kind.thousandths_min();
+            if limit.thousandths() < min {
+                let min = if min < 1000 { "0.001".to_owned() } else { (min / 1000).to_string() };
                 return reject(format!("{name} {limit}: the minimum is {min}"));
             }
             if (kind == QuotaKind::Connections) != owner.ip.is_some() {
@@ -337,14 +361,14 @@ mod tests {
         );
 
         let user = owner(Some("a"), None, None).unwrap();
-        let quota_with = |kind, limit| {
+        let quota_with = |kind, limit: u64| {
             let mut quota = Quota::default();
-            quota.set(kind, Some(limit));
+            quota.set(kind, Some(limit.into())).unwrap();
             quota
         };
         assert!(Quota::default().check(&user).is_ok());
         for kind in QuotaKind::ALL {
-            let min = kind.limit_min();
+            let min = kind.thousandths_min().div_ceil(1000);
             let is_per_address = kind == QuotaKind::Connections;
             assert_eq!(quota_with(kind, min).check(&user).is_ok(), !is_per_address, "{kind:?}");
             assert_eq!(quota_with(kind, min).check(&address).is_ok(), is_per_address, "{kind:?}");

@@ -107,11 +107,7 @@ pub(super) struct TopicParams {
 
 impl TopicParams {
     /// Returns the keys to which a stream is restricted.
-    fn key_selector(
-        &self,
-        state: &HttpState,
-        media: MediaType,
-    ) -> Result<Option<KeySelector>, Error> {
+    fn key_selector(&self, media: MediaType) -> Result<Option<KeySelector>, Error> {
         let invalid = |message| Err(Error::new(ErrorKind::InvalidRequest, message));
         let text = match (&self.key, &self.key_prefix) {
             (None, None) if self.key_encoding.is_none() => return Ok(None),
@@ -134,7 +130,7 @@ impl TopicParams {
             );
         }
         let bytes = self.key_encoding.unwrap_or_default().decode(text)?;
-        state.broker.keys().check(&bytes)?;
+        server_broker::Keys::check(&bytes)?;
         Ok(Some(if self.key.is_some() {
             KeySelector::Key(bytes)
         } else {
@@ -177,7 +173,7 @@ pub(super) async fn fetch(
     let media = MediaType::negotiate(&headers, OFFERED)?;
     Decode::check(query.decode, media)?;
     let page_decoder = PageDecoder::new(query.decode, &state);
-    let keys = query.key_selector(&state, media)?;
+    let keys = query.key_selector(media)?;
     let partitions = state.broker.cluster().topic(&topic)?.partitions;
     let starts =
         start_positions(query.offsets.as_deref(), query.offset.as_deref(), &topic, partitions)?;

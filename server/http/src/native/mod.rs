@@ -83,7 +83,7 @@ pub(super) fn routes() -> Routes {
         .merge(routes!(users::check))
         .merge(routes!(caller::caller_permissions))
         .merge(routes!(tickets::issue))
-        .merge(routes!(quotas::list, quotas::set))
+        .merge(routes!(quotas::list, quotas::set, quotas::alter))
         .merge(routes!(topics::list))
         .merge(routes!(topic::describe, topic::create, topic::alter, topic::delete))
         .merge(routes!(config::show, config::alter))

@@ -12,7 +12,6 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use protocol::TopicName;
 use protocol::api::{DIVERGED_GROUPS_MAX, MirrorRound, Moment};
-use protocol::levels::MOMENTS_LEVEL;
 use serde::{Deserialize, Serialize};
 use server_core::coordinator::GroupName;
 use server_core::error::{Error, ErrorKind};
@@ -40,8 +39,7 @@ pub(super) struct MirrorRounds {
 /// Returns the ends of all partitions and the offsets of all groups, as of a moment at which no
 /// transaction was committing.
 ///
-/// Commits pause for at most a second. The caller needs `Read` on some topic, and the cluster
-/// feature level 8.
+/// Commits pause for at most a second. The caller needs `Read` on some topic.
 #[openapi_macros::operation(
     get, path = "/v1/moment", tag = "copies",
     responses((status = 200, description = "What the caller may describe of the moment", body = Moment))
@@ -77,7 +75,6 @@ pub(super) async fn report(
     QueryParams(query): QueryParams<TimeParams>,
     JsonBody(round): JsonBody<MirrorRound>,
 ) -> Result<StatusCode, Error> {
-    state.broker.cluster().metadata().require_level(MOMENTS_LEVEL, "a mirror's round")?;
     let groups = round.diverged_groups.as_deref().unwrap_or_default();
     if groups.len() > DIVERGED_GROUPS_MAX {
         let message = format!("a report lists at most {DIVERGED_GROUPS_MAX} groups");
@@ -105,7 +102,6 @@ pub(super) async fn rounds(
     JsonBody(RoundsWanted { topics, stop }): JsonBody<RoundsWanted>,
 ) -> Result<Json<MirrorRounds>, Error> {
     let image = state.broker.cluster().metadata();
-    image.require_level(MOMENTS_LEVEL, "a mirror's round")?;
     let mut sessions = BTreeSet::new();
     for name in &topics {
         let name = TopicName::new(name)?;

@@ -7,9 +7,10 @@ use crate::extract::document::JsonBody;
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
+use protocol::api::QuotaLimit;
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
-use server_core::security::quota::{Quota, QuotaOwner};
+use server_core::security::quota::{Quota, QuotaKind, QuotaOwner};
 use std::collections::BTreeMap;
 
 /// A quota and the entity that it applies to. An entity without limits of its own falls back to a
@@ -67,9 +68,53 @@ pub(super) async fn set(
 ) -> Result<Json<Quotas>, Error> {
     // A misspelled limit would otherwise remove the quota.
     if let Some(name) = unknown.keys().next() {
-        return Err(Error::new(ErrorKind::MalformedJson, format!("a quota has no field {name:?}")));
+        return Err(unknown_field(name));
     }
     let deadline = state.deadline(query.timeout_ms)?;
     state.broker.access().set_quota(owner, quota, deadline).await?;
     Ok(list(State(state)).await)
+}
+
+/// Some limits of a quota. A limit that is `null` is removed, and one that is omitted is kept.
+#[derive(Debug, Deserialize)]
+pub(super) struct QuotaPatch {
+    #[serde(flatten)]
+    owner: QuotaOwner,
+    #[serde(flatten)]
+    limits: BTreeMap<String, Option<QuotaLimit>>,
+}
+
+/// Changes some limits of an entity, and keeps its others.
+///
+/// A limit that is `null` is removed. Concurrent changes of different limits all take effect.
+#[openapi_macros::operation(
+    patch, path = "/v1/quotas", tag = "security",
+    params(TimeParams),
+    request_body = OwnedQuota,
+    responses((status = 200, description = "All quotas after the change", body = Quotas))
+)]
+pub(super) async fn alter(
+    State(state): State<HttpState>,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(QuotaPatch { owner, limits }): JsonBody<QuotaPatch>,
+) -> Result<Json<Quotas>, Error> {
+    let mut changes = Vec::new();
+    for (name, limit) in limits {
+        let kind = match name.as_str() {
+            "produce_bytes_per_second" => QuotaKind::Produced,
+            "fetch_bytes_per_second" => QuotaKind::Fetched,
+            "request_percentage" => QuotaKind::Busy,
+            "controller_mutation_rate" => QuotaKind::Mutations,
+            "connection_creation_rate" => QuotaKind::Connections,
+            _ => return Err(unknown_field(&name)),
+        };
+        changes.push((kind, limit));
+    }
+    let deadline = state.deadline(query.timeout_ms)?;
+    state.broker.access().alter_quota(owner, changes, false, deadline).await?;
+    Ok(list(State(state)).await)
+}
+
+fn unknown_field(name: &str) -> Error {
+    Error::new(ErrorKind::MalformedJson, format!("a quota has no field {name:?}"))
 }

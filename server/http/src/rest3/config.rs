@@ -12,10 +12,10 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use protocol::TopicName;
-use protocol::api::SettingView;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use server_broker::GuardedChange;
+use server_broker::{DeclaredSetting, SettingSource};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::settings::IgnoredSetting;
 use std::collections::BTreeMap;
@@ -61,8 +61,13 @@ enum Operation {
     Delete,
 }
 
-fn config_resource(links: &Links, topic: &TopicName, setting: &SettingView) -> Value {
-    let source = if setting.is_default { "DEFAULT_CONFIG" } else { "DYNAMIC_TOPIC_CONFIG" };
+fn config_resource(links: &Links, topic: &TopicName, setting: &DeclaredSetting) -> Value {
+    let source = match setting.source {
+        SettingSource::BuiltIn => "DEFAULT_CONFIG",
+        SettingSource::Cluster => "DYNAMIC_DEFAULT_BROKER_CONFIG",
+        SettingSource::Own => "DYNAMIC_TOPIC_CONFIG",
+    };
+    let setting = &setting.view;
     let fields = json!({
         "topic_name": topic.as_str(),
         "name": setting.name,
@@ -77,9 +82,17 @@ fn config_resource(links: &Links, topic: &TopicName, setting: &SettingView) -> V
     links.resource("KafkaTopicConfig", &subpath, fields)
 }
 
-fn find_setting(state: &HttpState, topic: &TopicName, name: &str) -> Result<SettingView, Error> {
-    let found =
-        state.broker.cluster().settings(topic)?.into_iter().find(|setting| setting.name == name);
+fn find_setting(
+    state: &HttpState,
+    topic: &TopicName,
+    name: &str,
+) -> Result<DeclaredSetting, Error> {
+    let found = state
+        .broker
+        .cluster()
+        .declared_settings(topic)?
+        .into_iter()
+        .find(|it| it.view.name == name);
     found.ok_or_else(|| {
         Error::new(ErrorKind::UnknownSetting, format!("topics have no setting {name:?}"))
     })
@@ -99,7 +112,7 @@ pub(super) async fn list(
     links: Links,
     TopicPath(topic): TopicPath,
 ) -> Result<Json<List>, Error> {
-    let settings = state.broker.cluster().settings(&topic)?;
+    let settings = state.broker.cluster().declared_settings(&topic)?;
     let resources =
         settings.iter().map(|setting| config_resource(&links, &topic, setting)).collect::<Vec<_>>();
     Ok(Json(links.list("KafkaTopicConfigList", &format!("/topics/{topic}/configs"), resources)))

@@ -2,13 +2,13 @@
 
 use super::group_configs::queue_settings;
 use super::groups::consumer_heartbeat::HEARTBEAT_INTERVAL;
-use super::topics::{SOURCE_DEFAULT, SOURCE_TOPIC, TopicRequestError, admin_error};
+use super::topics::{TopicRequestError, admin_error};
 use crate::lookup;
 use crate::state::Client;
 use protocol::TopicName;
-use protocol::api::SettingView;
 use protocol::kafka::describe_configs::{ConfigsResult, ResourceResult, Synonym};
 use protocol::kafka::{ErrorCode, describe_configs, list_config_resources};
+use server_broker::{DeclaredSetting, SettingSource};
 use server_core::coordinator::limits::SESSION_TIMEOUT_MS;
 use server_core::metadata::settings::Setting;
 use server_core::queue::{QUEUE_SETTINGS, SettingType};
@@ -21,6 +21,12 @@ const BROKER_LOGGER: i8 = 8;
 const CLIENT_METRICS: i8 = 16;
 pub(crate) const GROUP: i8 = 32;
 
+/// The config source of a setting that a topic overrides.
+pub(crate) const SOURCE_TOPIC: i8 = 1;
+/// The config source of a default that was set for the whole cluster.
+const SOURCE_CLUSTER: i8 = 3;
+/// The config source of a built-in default.
+const SOURCE_DEFAULT: i8 = 5;
 /// The config source of a broker setting that was fixed at startup.
 const SOURCE_STATIC: i8 = 4;
 /// The config source of a setting that a group overrides.
@@ -102,13 +108,22 @@ pub(crate) async fn describe(
 fn topic_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, TopicRequestError> {
     let name = authorized_topic(client, name, Operation::DescribeConfigs)?;
     let settings =
-        client.broker().cluster().settings(&name).map_err(|error| admin_error(&error))?;
+        client.broker().cluster().declared_settings(&name).map_err(|error| admin_error(&error))?;
     Ok(settings.into_iter().map(|setting| alterable_setting(setting, SOURCE_TOPIC)).collect())
 }
 
-/// Converts a setting that has the config source `source` unless it has its default value.
-fn alterable_setting(setting: SettingView, source: i8) -> ResourceResult {
-    let source = if setting.is_default { SOURCE_DEFAULT } else { source };
+/// Returns Kafka's number for a source. `own` is that of the resource which has the setting.
+pub(crate) fn config_source(source: SettingSource, own: i8) -> i8 {
+    match source {
+        SettingSource::BuiltIn => SOURCE_DEFAULT,
+        SettingSource::Cluster => SOURCE_CLUSTER,
+        SettingSource::Own => own,
+    }
+}
+
+/// Converts a setting of a resource whose own values have the config source `own`.
+fn alterable_setting(setting: DeclaredSetting, own: i8) -> ResourceResult {
+    let (source, setting) = (config_source(setting.source, own), setting.view);
     let mut synonyms = vec![Synonym {
         name: setting.name.clone(),
         value: Some(if setting.is_default { setting.value.clone() } else { setting.default }),
@@ -148,7 +163,10 @@ pub(crate) fn setting_type(name: &str, value: &str) -> i8 {
     match name {
         "cleanup.policy" => LIST,
         "min.cleanable.dirty.ratio" => DOUBLE,
-        "segment.bytes" | "max.message.bytes" | "min.insync.replicas" => INTEGER,
+        "segment.bytes"
+        | "max.message.bytes"
+        | "max.decompressed.message.bytes"
+        | "min.insync.replicas" => INTEGER,
         _ if matches!(value, "true" | "false") && name != "leader.rack" => BOOLEAN,
         _ if name != "leader.rack" && value.parse::<i64>().is_ok() => LONG,
         _ => STRING,
@@ -235,7 +253,7 @@ fn group_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, To
             SettingType::Boolean => BOOLEAN,
             SettingType::Topic | SettingType::InitialOffset | SettingType::Fixed => STRING,
         };
-        rows.push(ResourceResult { config_type, ..alterable_setting(view, SOURCE_GROUP) });
+        rows.push(ResourceResult { config_type, ..alterable_setting(view.into(), SOURCE_GROUP) });
     }
     Ok(rows)
 }

@@ -4,9 +4,9 @@ use super::config_resources::{BROKER, GROUP, LIST, TOPIC, authorized_topic, sett
 use super::group_configs;
 use super::topics::{TopicRequestError, admin_error, find_duplicates};
 use crate::state::Client;
-use protocol::api::SettingView;
 use protocol::kafka::{ErrorCode, alter_configs, incremental_alter_configs};
 use server_broker::GuardedChange;
+use server_broker::{DeclaredSetting, SettingSource};
 use server_core::metadata::settings::{self, IgnoredSetting, Setting};
 use server_core::security::Operation;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,8 +42,9 @@ pub(crate) async fn alter(
                 configs.into_iter().map(|config| (config.name, config.value)).collect();
             let omitted: Vec<String> = current
                 .into_iter()
-                .filter(|row| !row.is_default && !changes.contains_key(&row.name))
-                .map(|row| row.name)
+                .filter(|row| row.source == SettingSource::Own)
+                .map(|row| row.view.name)
+                .filter(|name| !changes.contains_key(name))
                 .collect();
             changes.extend(omitted.iter().map(|name| (name.clone(), None)));
             apply_changes(
@@ -144,9 +145,10 @@ fn current_settings(
     client: &Client,
     kind: i8,
     name: &str,
-) -> Result<Vec<SettingView>, TopicRequestError> {
+) -> Result<Vec<DeclaredSetting>, TopicRequestError> {
     if kind == GROUP {
-        return group_configs::alterable_settings(client, name);
+        let views = group_configs::alterable_settings(client, name)?;
+        return Ok(views.into_iter().map(DeclaredSetting::from).collect());
     }
     if kind != TOPIC {
         let message = match kind {
@@ -156,16 +158,16 @@ fn current_settings(
         return Err((ErrorCode::INVALID_REQUEST, message.to_owned()));
     }
     let name = authorized_topic(client, name, Operation::AlterConfigs)?;
-    client.broker().cluster().settings(&name).map_err(|error| admin_error(&error))
+    client.broker().cluster().declared_settings(&name).map_err(|error| admin_error(&error))
 }
 
 /// Returns the value of a setting after a change, or `None` for the default.
 fn value_after_change(
-    current: &[SettingView],
+    current: &[DeclaredSetting],
     change: &incremental_alter_configs::AlterableConfig,
 ) -> Result<Option<String>, TopicRequestError> {
     let operand = change.value.clone().unwrap_or_default();
-    let setting = current.iter().find(|row| row.name == change.name);
+    let setting = current.iter().map(|row| &row.view).find(|row| row.name == change.name);
     let items = settings::list(setting.map_or("", |row| row.value.as_str()));
     let is_list = setting_type(&change.name, "") == LIST
         || IgnoredSetting::named(&change.name).is_some_and(IgnoredSetting::is_list);
@@ -204,7 +206,9 @@ async fn apply_changes(
     }
     let name = authorized_topic(client, name, Operation::AlterConfigs)?;
     // Kafka lets a client reset a setting that does not exist.
-    changes.retain(|name, value| value.is_some() || Setting::named(name).is_ok());
+    changes.retain(|name, value| {
+        value.is_some() || Setting::named(name).is_ok() || IgnoredSetting::named(name).is_some()
+    });
     let change = GuardedChange::Settings(name.clone(), changes.clone());
     let guard = client.broker().guard().admit_as_in_kafka(change, &client.permissions()).await;
     guard.map_err(|error| admin_error(&error))?;

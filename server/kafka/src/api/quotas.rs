@@ -4,6 +4,7 @@
 
 use super::topics::{TopicRequestError, admin_error};
 use crate::state::Client;
+use protocol::api::QuotaLimit;
 use protocol::kafka::{
     Double, ErrorCode, alter_client_quotas as alter, describe_client_quotas as describe,
 };
@@ -103,7 +104,7 @@ pub(crate) async fn list(
             Some(EntityData { entity_type: kind.to_owned(), entity_name })
         });
         let values = QuotaKind::ALL.into_iter().filter_map(|measured| {
-            let value = Double::from(quota.of(measured)?);
+            let value = Double::from(quota.of(measured)?.to_f64());
             Some(ValueData { key: measured.kafka_name().to_owned(), value })
         });
         EntryData { entity: entity.collect(), values: values.collect() }
@@ -153,9 +154,7 @@ async fn alter_entry(
             }
         }
     }
-    let owner = owner.checked().map_err(|error| admin_error(&error))?;
-    let access = client.broker().access();
-    let mut quota = access.table().quota(&owner).copied().unwrap_or_default();
+    let mut limits = Vec::new();
     for change in &entry.ops {
         let invalid =
             |reason: String| (ErrorCode::INVALID_REQUEST, format!("{}: {reason}", change.key));
@@ -164,15 +163,10 @@ async fn alter_entry(
             let names = QuotaKind::ALL.map(QuotaKind::kafka_name).join(", ");
             invalid(format!("unsupported quota; the supported ones are {names}"))
         })?;
-        if !change.remove && !change.value.is_integer() {
-            return Err(invalid("the limit must be a whole number".to_owned()));
-        }
-        quota.set(measured, (!change.remove).then(|| change.value.round_to_u64()));
+        let limit = (!change.remove).then(|| QuotaLimit::try_from(f64::from(change.value)));
+        limits.push((measured, limit.transpose().map_err(|error| invalid(error.to_string()))?));
     }
-    quota.check(&owner).map_err(|error| admin_error(&error))?;
-    if validate_only {
-        return Ok(());
-    }
-    let result = access.set_quota(owner, quota, Instant::now() + ALTER_TIMEOUT).await;
+    let deadline = Instant::now() + ALTER_TIMEOUT;
+    let result = client.broker().access().alter_quota(owner, limits, validate_only, deadline).await;
     result.map_err(|error| admin_error(&error))
 }

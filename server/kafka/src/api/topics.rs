@@ -1,5 +1,6 @@
 //! `CreateTopics`, `CreatePartitions` and `DeleteTopics`. Any broker accepts these requests.
 
+use super::config_resources::{SOURCE_TOPIC, config_source};
 use crate::state::Client;
 use crate::{errors, lookup};
 use futures::stream::{self, StreamExt};
@@ -7,6 +8,7 @@ use protocol::TopicName;
 use protocol::kafka::create_topics::CreatableTopic;
 use protocol::kafka::{ErrorCode, create_partitions, create_topics, delete_topics};
 use raft::NodeId;
+use server_broker::DeclaredSetting;
 use server_broker::GuardedChange;
 use server_broker::{Created, NewTopic, ReplicaAssignment, Requester};
 use server_core::error::{Error, ErrorKind};
@@ -19,9 +21,6 @@ use tokio::time::Instant;
 
 /// The upper bound on a request's timeout.
 const TIMEOUT_MAX: Duration = Duration::from_mins(2);
-/// The config sources of a topic setting: a topic override, or the default.
-pub(crate) const SOURCE_TOPIC: i8 = 1;
-pub(crate) const SOURCE_DEFAULT: i8 = 5;
 
 /// An error code with its message.
 pub(crate) type TopicRequestError = (ErrorCode, String);
@@ -135,16 +134,16 @@ async fn create_one(
             result.replication_factor =
                 i16::try_from(summary.replication_factor).unwrap_or(i16::MAX);
             let name = TopicName::new(&summary.name).ok();
-            let settings = name.and_then(|name| cluster.settings(&name).ok());
+            let settings = name.and_then(|name| cluster.declared_settings(&name).ok());
             // With `validate_only` the topic does not exist, so compute the settings that it would
             // have.
             let settings =
                 settings.or_else(|| cluster.new_topic_settings(&config).ok()).unwrap_or_default();
             let to_config =
-                |setting: protocol::api::SettingView| create_topics::CreatableTopicConfigs {
-                    config_source: if setting.is_default { SOURCE_DEFAULT } else { SOURCE_TOPIC },
-                    name: setting.name,
-                    value: Some(setting.value),
+                |DeclaredSetting { view, source }| create_topics::CreatableTopicConfigs {
+                    config_source: config_source(source, SOURCE_TOPIC),
+                    name: view.name,
+                    value: Some(view.value),
                     read_only: false,
                     is_sensitive: false,
                 };

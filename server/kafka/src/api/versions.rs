@@ -1,6 +1,7 @@
 //! `ApiVersions`: reports the supported APIs and versions. It is the first request of every client.
 
 use crate::close_reason::CloseReason;
+use crate::lookup;
 use crate::state::Client;
 use bytes::Bytes;
 use protocol::kafka::{ErrorCode, Request, RequestHeader, api_versions, encode, find_api, produce};
@@ -52,11 +53,26 @@ pub(crate) fn versions(
         }
     }
     if response.error_code == 0 {
+        let cluster = client.broker().cluster().metadata().cluster().to_string();
+        let named = (request.cluster_id.as_deref(), request.node_id);
+        response.error_code = check_destination(named, (&cluster, lookup::node_id(client.id()))).0;
+    }
+    if response.error_code == 0 {
         response.api_keys = SUPPORTED_APIS.iter().filter_map(version_range).collect();
         announce(&mut response, header.version, TRANSACTION_FEATURE, TRANSACTION_FEATURE_LEVEL);
         announce(&mut response, header.version, SHARE_FEATURE, 1);
     }
     Ok(encode(&response, header.version, header.version >= api_versions::Request::FLEXIBLE))
+}
+
+/// Compares the cluster and the node that a client means to reach with this broker's (KIP-1242).
+fn check_destination(named: (Option<&str>, i32), own: (&str, i32)) -> ErrorCode {
+    match named {
+        (None, -1) => ErrorCode::NONE,
+        (None, _) | (Some(_), -1) => ErrorCode::INVALID_REQUEST,
+        (Some(cluster), node) if (cluster, node) == own => ErrorCode::NONE,
+        (Some(_), _) => ErrorCode::REBOOTSTRAP_REQUIRED,
+    }
 }
 
 /// Adds a feature that is finalized at `level`.
@@ -94,6 +110,20 @@ mod tests {
     fn supported_apis_are_known_and_sorted() {
         assert!(SUPPORTED_APIS.iter().all(|key| find_api(*key).is_some()));
         assert!(SUPPORTED_APIS.is_sorted());
+    }
+
+    #[test]
+    fn a_client_that_means_another_broker_must_bootstrap_again() {
+        for (named, expected) in [
+            ((None, -1), ErrorCode::NONE),
+            ((Some("own"), 1), ErrorCode::NONE),
+            ((Some("own"), 2), ErrorCode::REBOOTSTRAP_REQUIRED),
+            ((Some("other"), 1), ErrorCode::REBOOTSTRAP_REQUIRED),
+            ((Some("own"), -1), ErrorCode::INVALID_REQUEST),
+            ((None, 1), ErrorCode::INVALID_REQUEST),
+        ] {
+            assert_eq!(check_destination(named, ("own", 1)), expected, "{named:?}");
+        }
     }
 
     #[test]

@@ -21,6 +21,7 @@ async fn announces_share_groups(admin: &mut ShareConsumer) -> bool {
     let request = api::api_versions::Request {
         client_software_name: "test".into(),
         client_software_version: "1".into(),
+        ..Default::default()
     };
     let features = admin.connection.call(4, &request).await.finalized_features.unwrap();
     features.iter().any(|it| it.name == "share.version" && it.max_version_level == 1)

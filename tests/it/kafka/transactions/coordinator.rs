@@ -255,5 +255,6 @@ fn versions_request() -> api::api_versions::Request {
     api::api_versions::Request {
         client_software_name: "test".to_owned(),
         client_software_version: "1".to_owned(),
+        ..Default::default()
     }
 }

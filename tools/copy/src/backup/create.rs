@@ -432,7 +432,7 @@ impl<'a> Backup<'a> {
             }
         };
         let is_whole = report.caveats.is_empty() && report.left_out.is_empty();
-        if cluster.has_moments() && !is_whole && self.omission_kind.is_none() {
+        if !is_whole && self.omission_kind.is_none() {
             let omission = "whole transactions: the cluster could not take a moment";
             self.omission_kind = Some(ErrorKind::Unavailable);
             self.snapshot.omit(omission.to_owned());
@@ -552,7 +552,7 @@ async fn take_moment(
     is_selected: &(dyn Fn(&str) -> bool + Sync),
 ) -> Option<Moment> {
     let deadline = tokio::time::Instant::now() + MOMENT_TIMEOUT.min(cluster.client().timeout());
-    while cluster.has_moments() && tokio::time::Instant::now() < deadline {
+    while tokio::time::Instant::now() < deadline {
         match Moment::take(cluster).await {
             Ok(moment) if moment.first_missing(is_selected).is_none() => return Some(moment),
             Err(failure) if failure.kind != ErrorKind::Unavailable => break,

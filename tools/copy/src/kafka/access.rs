@@ -151,17 +151,15 @@ fn convert_quota(
         }
     }
     for limit in entry.values {
-        // Ottla's quotas are positive integers. Kafka's are positive too, so an integer that
-        // converts to 0 is too large to represent, and means no limit.
-        let value = match limit.value.round_to_u64() {
-            0 if limit.value.is_integer() => None,
-            rounded => Some(rounded.max(1)),
-        };
+        // Kafka's limits are positive, so one that cannot be represented is too large to matter.
+        let number = f64::from(limit.value);
+        let value = format!("{:.0}", number.max(1.0)).parse().ok();
+        let exact = format!("{:.3}", number.max(0.001)).parse().ok();
         match limit.key.as_str() {
             "producer_byte_rate" => quota.produce_bytes_per_second = value,
             "consumer_byte_rate" => quota.fetch_bytes_per_second = value,
-            "request_percentage" => quota.request_percentage = value,
-            "controller_mutation_rate" => quota.controller_mutation_rate = value,
+            "request_percentage" => quota.request_percentage = exact,
+            "controller_mutation_rate" => quota.controller_mutation_rate = exact,
             "connection_creation_rate" => quota.connection_creation_rate = value,
             other => warnings.push(format!(
                 "! skipped {other} in the quota of {}: Ottla has no such limit",

@@ -23,7 +23,7 @@ use crate::transfer::moment::Moment;
 use crate::transfer::offsets::{self, Offsets};
 use crate::transfer::partition::{CopyStepOutcome, PartitionCopy};
 use crate::transfer::plan::{TopicPlan, copy_changes, is_promoted};
-use crate::transfer::remote::{RemoteCluster, is_deleted};
+use crate::transfer::remote::is_deleted;
 use client::Backoff;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, stream};
@@ -103,13 +103,12 @@ async fn check_promoted(
 }
 
 fn has_rounds(mirror: &Mirror<'_>) -> bool {
-    mirror.source.ottla().is_some_and(RemoteCluster::has_moments)
-        && mirror.session.target().has_moments()
+    mirror.source.ottla().is_some()
 }
 
 /// Takes the moment of the next round, unless the source has none.
 async fn take_moment(mirror: &Mirror<'_>) -> Result<Option<Moment>, Error> {
-    let Some(cluster) = mirror.source.ottla().filter(|_| has_rounds(mirror)) else {
+    let Some(cluster) = mirror.source.ottla() else {
         return Ok(None);
     };
     mirror.rounds.hold_markers(true);
@@ -121,7 +120,7 @@ async fn take_moment(mirror: &Mirror<'_>) -> Result<Option<Moment>, Error> {
                 moment.offsets.rows.retain(|(group, ..), _| mirror.source.has_group(group));
                 return Ok(Some(moment));
             }
-            // The source is itself the copy of a cluster without moments.
+            // The source is itself a copy that has no moments.
             Err(failure) if failure.kind == ErrorKind::Conflict => {
                 rounds::report(mirror, |round| round.state = RoundState::Unknown).await?;
                 mirror.rounds.hold_markers(false);

@@ -59,11 +59,9 @@ pub(super) async fn report(
         mirror.rounds.report.lock().clone_from(&round);
     }
     let target = mirror.session.target();
-    if target.has_moments() {
-        let path = format!("/v1/copy-sessions/{}/round", mirror.session.id());
-        let call = Call::new(Method::PUT, path).json(&round).repeatable();
-        target.retry(|| target.client().call(&call)).await?;
-    }
+    let path = format!("/v1/copy-sessions/{}/round", mirror.session.id());
+    let call = Call::new(Method::PUT, path).json(&round).repeatable();
+    target.retry(|| target.client().call(&call)).await?;
     *mirror.rounds.report.lock() = round;
     Ok(())
 }

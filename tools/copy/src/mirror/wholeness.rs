@@ -30,9 +30,6 @@ pub(super) async fn rounds(
     struct Rounds {
         rounds: Vec<MirrorRound>,
     }
-    if !target.has_moments() {
-        return Ok(vec![MirrorRound::default()]);
-    }
     let body = serde_json::json!({ "topics": names, "stop": stop });
     let call = Call::new(Method::POST, "/v1/mirrors/rounds").json(&body).repeatable();
     Ok(target.retry(|| target.client().call(&call)).await?.json::<Rounds>()?.rounds)

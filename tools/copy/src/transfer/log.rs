@@ -210,7 +210,7 @@ impl Log for RemoteLog<'_> {
     }
 
     async fn read_undecided(&self, from: u64, bytes_max: u64) -> Result<Page, Error> {
-        self.fetch(from, bytes_max, self.remote.has_moments()).await
+        self.fetch(from, bytes_max, true).await
     }
 }
 

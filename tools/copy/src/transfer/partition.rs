@@ -283,7 +283,7 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
     async fn read_page(&self, from: u64) -> Result<(Page, History), Error> {
         let released = if self.markers_held_from == u64::MAX { 0 } else { self.markers_held_from };
         let needs_aborts = from < released || !self.state.unfinished.is_empty();
-        let (mut page, history) = if needs_aborts && self.session.target().has_moments() {
+        let (mut page, history) = if needs_aborts {
             Box::pin(read_undecided_with_history(self.source, from)).await?
         } else {
             Box::pin(read_with_history(self.source, from)).await?
@@ -317,11 +317,8 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         if is_decided || !(are_removed || may_hide_aborts) || history.last_stable_offset < from {
             return Ok(None);
         }
-        let mut lost = LostMarkers::default();
-        if self.session.target().has_moments() {
-            let (source, unfinished) = (self.source, &self.state.unfinished);
-            lost = lost_markers::find(source, &self.copy, unfinished, from, are_removed).await?;
-        }
+        let (source, unfinished) = (self.source, &self.state.unfinished);
+        let lost = lost_markers::find(source, &self.copy, unfinished, from, are_removed).await?;
         if are_removed && lost.is_empty() {
             // These transactions have committed, but the source may have removed their markers.
             self.end_unfinished(Some(from)).await?;

@@ -7,7 +7,7 @@ use client::{Backoff, Call, Client, OffsetRange, PartitionId, TopicName};
 use planted::planted;
 use protocol::api::{CompactionMark, Inventory, PartitionHistory, TransactionHistory};
 use protocol::batch::RecordBatch;
-use protocol::levels::{FLOOR_LEVEL, FLOOR_VERSION, MOMENTS_LEVEL};
+use protocol::levels::{FLOOR_LEVEL, FLOOR_VERSION};
 use reqwest::Method;
 use serde::Deserialize;
 use std::ops::Deref;
@@ -73,7 +73,6 @@ pub struct RemoteCluster {
     /// The same client without consent to losses, for changes that reach beyond the copied topics.
     guarded_client: Client,
     cluster_id: Uuid,
-    feature_level: u32,
     page_bytes: AtomicU64,
     body_bytes_max: AtomicU64,
     /// How long transient errors are retried.
@@ -103,7 +102,6 @@ impl RemoteCluster {
             client: guarded_client.accepting_loss(),
             guarded_client,
             cluster_id: cluster.cluster_id,
-            feature_level: cluster.feature_level,
             page_bytes: (4 * PAGE_BYTES_RANGE.0).into(),
             body_bytes_max: u64::MAX.into(),
             retry_timeout: client.timeout(),
@@ -128,11 +126,6 @@ impl RemoteCluster {
     /// Returns the id of the cluster.
     pub fn cluster_id(&self) -> Uuid {
         self.cluster_id
-    }
-
-    /// Returns whether the cluster could take moments when this connection was made.
-    pub(crate) fn has_moments(&self) -> bool {
-        self.feature_level >= MOMENTS_LEVEL
     }
 
     /// Returns whether the cluster has a location to tier a topic.

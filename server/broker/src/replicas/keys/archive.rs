@@ -3,7 +3,6 @@
 use crate::replicas::Replicas;
 use crate::routing::{NotServed, Target};
 use protocol::batch::Sequenced;
-use protocol::levels::KEY_ARCHIVE_LEVEL;
 use raft::Offset;
 use server_core::key_archive::{ArchiveContext, Recalled};
 use server_core::producers::{ArchiveWork, ArchivedBatch, ProducerStateManager};
@@ -19,8 +18,7 @@ impl Replicas {
         batch: &Sequenced,
         deadline: Instant,
     ) -> Result<Option<Recalled<ArchivedBatch>>, NotServed> {
-        let has_level = || self.router.image().has_level(KEY_ARCHIVE_LEVEL);
-        let Some(work) = producers.archive_work(batch, has_level) else { return Ok(None) };
+        let Some(work) = producers.archive_work(batch) else { return Ok(None) };
         let (partition, topic) = self.partition(target)?;
         // Skip the index on a follower, where the later claim fails and names the leader.
         if !partition.is_leader() && partition.raft_group().leading(deadline).await.is_err() {

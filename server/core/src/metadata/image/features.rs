@@ -59,9 +59,8 @@ impl Image {
             "this node has not joined a cluster yet".to_owned()
         } else {
             format!(
-                "the cluster is at feature level {}, and serves once all brokers have started with \
-                 this version; if the others are stopped and cannot start, run `ottla cluster \
-                 finalize`",
+                "the cluster is at feature level {}, and serves once its upgrade is finalized: start \
+                 all brokers with this version, and run `ottla cluster finalize`",
                 self.software().level
             )
         };

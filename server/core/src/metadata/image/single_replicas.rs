@@ -5,9 +5,9 @@
 //! nothing raises them.
 
 use super::{Image, Placement, Topic};
+use crate::history::rules::REPLICA_GROWTH_LEVEL;
 use crate::invariants::{CheckResult, enforce, ensure};
 use crate::metadata::command::{Command, CommandResult};
-use protocol::levels::REPLICA_GROWTH_LEVEL;
 use raft::GroupId;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -42,15 +42,9 @@ impl Image {
         self.has_level(REPLICA_GROWTH_LEVEL) && !self.single_replica_topics.contains(&topic.id)
     }
 
-    /// Returns whether a topic has a replication factor of 1 by default. Below the feature level
-    /// that stores this, it applies the same rule as finalization.
-    pub fn has_unchosen_factor(&self, name: &str, topic: &Topic) -> bool {
-        let is_unchosen = if self.has_level(REPLICA_GROWTH_LEVEL) {
-            self.grows_with_cluster(topic)
-        } else {
-            !self.presumes_single_replica_chosen(name)
-        };
-        is_unchosen && topic.replication_factor() == 1
+    /// Returns whether a topic has a replication factor of 1 by default.
+    pub fn has_unchosen_factor(&self, topic: &Topic) -> bool {
+        self.grows_with_cluster(topic) && topic.replication_factor() == 1
     }
 
     /// Returns whether a single replica that has no recorded reason counts as chosen. A smaller

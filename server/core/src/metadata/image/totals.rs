@@ -76,7 +76,7 @@ impl Totals {
 /// Returns the maximum encoded size of a topic without its partitions.
 pub(in crate::metadata) fn empty_topic_bytes(name: &TopicName, settings: &Settings) -> usize {
     let settings: usize =
-        settings.iter().map(|(name, value)| string_bytes(name) + string_bytes(value)).sum();
+        settings.stored().map(|(name, value)| string_bytes(name) + string_bytes(value)).sum();
     string_bytes(name.as_str()) + UUID_BYTES_MAX + settings + 2 * NUMBER_BYTES_MAX
 }
 

@@ -83,9 +83,9 @@ mod tests {
 
     #[test]
     fn ignored_settings_are_dropped_and_unknown_ones_rejected() {
-        assert_eq!(convert(7, "preallocate", Some("true")), Ok(vec![]));
-        assert_eq!(convert(7, "preallocate", None), Ok(vec![]));
-        assert_eq!(convert(7, "no.such", Some("1")).unwrap_err().kind, ErrorKind::UnknownSetting);
+        assert_eq!(convert(8, "preallocate", Some("true")), Ok(vec![]));
+        assert_eq!(convert(8, "preallocate", None), Ok(vec![]));
+        assert_eq!(convert(8, "no.such", Some("1")).unwrap_err().kind, ErrorKind::UnknownSetting);
     }
 
     #[test]
@@ -100,11 +100,11 @@ mod tests {
 
     #[test]
     fn a_setting_of_a_later_level_is_accepted_only_at_its_default() {
-        let name = "acks.one.policy";
-        assert_eq!(convert(7, "retention.ms", Some(" 1")), Ok(vec![Some("1".to_owned())]));
-        assert_eq!(convert(7, name, Some("quorum")), Ok(vec![]));
-        assert_eq!(convert(7, name, None), Ok(vec![]));
-        assert_eq!(convert(7, name, Some("leader")).unwrap_err().kind, ErrorKind::InvalidSettings);
-        assert_eq!(convert(8, name, Some("leader")), Ok(vec![Some("leader".to_owned())]));
+        let (name, small) = ("max.decompressed.message.bytes", Some("1000"));
+        assert_eq!(convert(8, "retention.ms", Some(" 1")), Ok(vec![Some("1".to_owned())]));
+        assert_eq!(convert(8, name, Some("2147483639")), Ok(vec![]));
+        assert_eq!(convert(8, name, None), Ok(vec![]));
+        assert_eq!(convert(8, name, small).unwrap_err().kind, ErrorKind::InvalidSettings);
+        assert_eq!(convert(9, name, small), Ok(vec![Some("1000".to_owned())]));
     }
 }

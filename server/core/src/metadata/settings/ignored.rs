@@ -1,13 +1,13 @@
 //! Kafka's topic settings that have no effect in Ottla.
 //!
-//! Tools that copy a topic set all of its settings, so these are validated and accepted, but not
-//! stored. A value that promises behaviour which Ottla does not have is rejected.
+//! Tools that copy a topic set all of its settings, so these are validated and accepted, and kept
+//! only as [notes](super::declared). A value that promises behaviour which Ottla does not have is rejected.
 
 use super::syntax;
 use crate::config::units;
 use crate::error::{Error, ErrorKind};
 
-/// A setting that is accepted and not stored.
+/// A setting that is accepted and has no effect.
 #[derive(Debug)]
 pub struct IgnoredSetting {
     name: &'static str,
@@ -38,6 +38,7 @@ const IGNORED: &[IgnoredSetting] = &[
     ignored("compression.gzip.level", IgnoredSettingValues::Integer(-1, 9)),
     ignored("compression.lz4.level", IgnoredSettingValues::Integer(1, 17)),
     ignored("compression.zstd.level", IgnoredSettingValues::Integer(-131_072, 22)),
+    ignored("errors.deadletterqueue.group.enable", IgnoredSettingValues::Boolean),
     ignored("file.delete.delay.ms", IgnoredSettingValues::Integer(0, i64::MAX)),
     ignored("follower.replication.throttled.replicas", IgnoredSettingValues::Replicas),
     ignored("index.interval.bytes", IgnoredSettingValues::Integer(0, INT_MAX)),

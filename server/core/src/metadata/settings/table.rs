@@ -4,7 +4,7 @@ use super::syntax;
 use crate::config::nearest;
 use crate::config::units::{self, Quantity};
 use crate::error::{Error, ErrorKind};
-use protocol::levels::{ACKS_ONE_LEVEL, KEY_ARCHIVE_LEVEL, KEYS_LEVEL};
+use protocol::levels::DECLARED_SETTINGS_LEVEL;
 
 /// The definition of a topic setting.
 #[derive(Debug)]
@@ -60,6 +60,7 @@ pub(super) const LEADER_RACK: &str = "leader.rack";
 pub(super) const LOCAL_RETENTION_BYTES: &str = "local.retention.bytes";
 pub(super) const LOCAL_RETENTION_MS: &str = "local.retention.ms";
 pub(super) const MAX_COMPACTION_LAG_MS: &str = "max.compaction.lag.ms";
+pub(super) const MAX_DECOMPRESSED_BYTES: &str = "max.decompressed.message.bytes";
 pub(super) const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
 pub(super) const MESSAGE_TIMESTAMP_AFTER_MAX_MS: &str = "message.timestamp.after.max.ms";
 pub(super) const MESSAGE_TIMESTAMP_BEFORE_MAX_MS: &str = "message.timestamp.before.max.ms";
@@ -98,6 +99,8 @@ const INT_MAX: u64 = (1 << 31) - 1;
 /// The upper bound of `max.message.bytes`. A batch must fit in one peer frame and, Base64-encoded,
 /// in one HTTP body.
 pub const BATCH_BYTES_MAX: u64 = 32 << 20;
+/// The upper bound and the default of `max.decompressed.message.bytes`, as in Kafka.
+pub(super) const DECOMPRESSED_RECORD_BYTES_MAX: u64 = INT_MAX - 8;
 /// The lower bound of `segment.bytes`. Each segment costs extra files, state rows and syncs.
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 /// The maximum length of `leader.rack`.
@@ -223,6 +226,13 @@ pub const TABLE: &[Setting] = &[
                         min.cleanable.dirty.ratio and of whether the segment is full. 1 to \
                         9223372036854775807, and at least min.compaction.lag.ms.",
         values: AllowedSettingValues::Number { min: 1, max: LIMIT_MAX },
+    },
+    Setting {
+        name: MAX_DECOMPRESSED_BYTES,
+        default: "2147483639",
+        documentation: "The maximum size of one record of a compressed batch after decompression, in bytes. \
+                        1 to 2147483639.",
+        values: AllowedSettingValues::Number { min: 1, max: DECOMPRESSED_RECORD_BYTES_MAX },
     },
     Setting {
         name: MAX_MESSAGE_BYTES,
@@ -373,12 +383,15 @@ impl Setting {
         })
     }
 
+    /// Returns whether Kafka would accept this spelling of a value. It knows no units.
+    pub(super) fn is_kafka_spelling(&self, value: &str) -> bool {
+        self.values.canonical(value).is_some()
+    }
+
     /// Returns the feature level that a cluster needs to store the setting.
     pub(super) fn level(&self) -> u32 {
         match self.name {
-            ACKS_ONE_POLICY => ACKS_ONE_LEVEL,
-            IDEMPOTENCY_WINDOW_MS => KEY_ARCHIVE_LEVEL,
-            KEY_INDEX => KEYS_LEVEL,
+            MAX_DECOMPRESSED_BYTES => DECLARED_SETTINGS_LEVEL,
             _ => 1,
         }
     }

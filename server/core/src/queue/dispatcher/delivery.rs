@@ -27,6 +27,11 @@ pub enum Disposition {
     },
     /// Takes back a delivery that no worker has tried to process, without counting it.
     Unlock,
+    /// Takes back a delivery without counting it, and delays the next one.
+    Postpone {
+        /// The delay in milliseconds.
+        delay_ms: u64,
+    },
 }
 
 impl Dispatcher {
@@ -99,6 +104,11 @@ impl Dispatcher {
             }
             Disposition::Reject { reason } => self.reject(offset, reason.as_deref()),
             Disposition::Unlock => self.unlock(offset, holder),
+            Disposition::Postpone { delay_ms } => {
+                self.unlock(offset, holder);
+                let until_ms = self.now_ms.saturating_add_unsigned(*delay_ms);
+                self.set_status(offset, Status::Delayed { until_ms });
+            }
             Disposition::Extend { lock_ms } => {
                 let until_ms = self.lock_end(*lock_ms);
                 self.set_status(offset, Status::Locked { holder, until_ms });

@@ -6,9 +6,11 @@ use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::extract::{QueryParams, QueuePath};
 use crate::native::topic::TimeParams;
+use crate::response::with_results;
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
+use axum::response::{IntoResponse, Response};
 use protocol::api::ReceiptStatus;
 use serde::{Deserialize, Serialize};
 use server_core::coordinator::GroupName;
@@ -34,9 +36,9 @@ pub(super) struct QueueRelease {
     /// The delay before the next delivery, in milliseconds. Defaults to the queue's back-off.
     #[schema(maximum = 604_800_000)]
     delay_ms: Option<u64>,
-    /// With false, the delivery does not count toward `deliveries_max`, and the record is ready at
-    /// once. Use it for records that the worker has not tried to process, for example when it shuts
-    /// down. Defaults to true.
+    /// With false, the delivery does not count toward `deliveries_max`, and only `delay_ms` delays
+    /// the record. Use it for records that the worker has not tried to process, for example when it
+    /// shuts down or meets a rate limit. Defaults to true.
     count_delivery: Option<bool>,
 }
 
@@ -106,12 +108,7 @@ pub(super) async fn release(
 ) -> Result<Json<ReceiptResults>, Error> {
     let disposition = match (count_delivery, delay_ms) {
         (Some(false), None | Some(0)) => Disposition::Unlock,
-        (Some(false), Some(_)) => {
-            return Err(Error::new(
-                ErrorKind::InvalidRequest,
-                "delay_ms cannot be combined with count_delivery=false",
-            ));
-        }
+        (Some(false), Some(delay_ms)) => Disposition::Postpone { delay_ms },
         (Some(true) | None, _) => Disposition::Release { delay_ms },
     };
     settle(&state, &principal, &name, &query, &receipts, &disposition).await
@@ -135,7 +132,8 @@ pub(super) async fn reject(
 
 /// Extends the locks of records.
 ///
-/// The receipts stay valid.
+/// The receipts stay valid. Unless every lock is extended, the response is an error that also has
+/// `results`: 409 if a lock is lost, or else 504.
 #[openapi_macros::operation(
     post, path = "/v1/queues/{queue}/extend", tag = "queues", params(QueuePath, TimeParams),
     request_body = QueueExtend,
@@ -147,8 +145,18 @@ pub(super) async fn extend(
     QueuePath(name): QueuePath,
     QueryParams(query): QueryParams<TimeParams>,
     JsonBody(QueueExtend { receipts, lock_ms }): JsonBody<QueueExtend>,
-) -> Result<Json<ReceiptResults>, Error> {
-    settle(&state, &principal, &name, &query, &receipts, &Disposition::Extend { lock_ms }).await
+) -> Result<Response, Error> {
+    let extension = Disposition::Extend { lock_ms };
+    let body = settle(&state, &principal, &name, &query, &receipts, &extension).await?;
+    let count = |status| body.results.iter().filter(|it| **it == status).count();
+    let (kind, problem) = match (count(ReceiptStatus::LockLost), count(ReceiptStatus::Unknown)) {
+        (0, 0) => return Ok(body.into_response()),
+        (0, unknown) => (ErrorKind::OutcomeUnknown, format!("{unknown} may not be extended")),
+        (lost, _) => (ErrorKind::LockLost, format!("{lost} had ended")),
+    };
+    let message = format!("of {} locks, {problem}; `results` names them", receipts.len());
+    let results = serde_json::to_vec(&*body).expect("statuses are plain names");
+    Ok(with_results(Error::new(kind, message), kind.row().retriable, results.into()))
 }
 
 async fn settle(
