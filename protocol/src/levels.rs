@@ -24,3 +24,9 @@ pub const POSTPONE_LEVEL: u32 = 9;
 /// The request that changes some limits of a quota. It stores nothing new, so only the controller's
 /// version must have this level.
 pub const QUOTA_MERGE_LEVEL: u32 = 9;
+
+/// The record of the deleted topics whose replicas may not know of their deletion.
+pub const RESERVED_NAMES_LEVEL: u32 = 9;
+
+/// The request that validates the growth of a topic on the controller.
+pub const GROWTH_CHECK_LEVEL: u32 = 9;

@@ -599,6 +599,7 @@ mod tests {
         Bug::MemberIdReused,
         Bug::NewcomerVotes,
         Bug::OriginNotStored,
+        Bug::NameNotReserved,
         Bug::RecoveryReusesIds,
         Bug::CopyJoinsTopics,
         Bug::CopyIgnoresRecovery,

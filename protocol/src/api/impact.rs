@@ -23,12 +23,14 @@ pub struct Impact {
 pub struct Loss {
     /// What is lost.
     pub kind: LossKind,
-    /// The topic in which it is lost. Null if it is the sum of all topics of a group.
+    /// The topic in which it is lost. Null if it is hidden from the caller, or if the loss is the sum
+    /// of all topics of a group.
     pub topic: Option<String>,
     /// The queue or consumer group that loses it. Null if the loss is the topic's own, or if it is
     /// the sum of readers that are unknown, hidden from the caller or too many to list.
     pub reader: Option<String>,
-    /// The number of records or jobs. Null if the count failed, or if the kind has none.
+    /// The number of records or jobs. Null if the count failed, the topic is hidden, or the kind
+    /// has none.
     pub count: Option<u64>,
     /// False if `count` is an upper bound, or null because it failed.
     pub is_exact: bool,

@@ -186,7 +186,12 @@ impl Broker {
         assignment: Option<ReplicaAssignment>,
         deadline: Instant,
     ) -> Result<TopicSummary, Error> {
-        let preparation = self.groups().start_added_partitions(name, count, deadline);
+        let checked = assignment.clone();
+        let preparation = async {
+            // Check first, so that a refusal leaves no offsets of partitions that do not exist.
+            self.cluster().check_placement(name, count, checked, deadline).await?;
+            self.groups().start_added_partitions(name, count, deadline).await
+        };
         self.access()
             .add_partitions(requester, (name, count), assignment, preparation, deadline)
             .await
@@ -194,8 +199,9 @@ impl Broker {
 
     /// Returns the guard that every change must pass which can destroy data.
     pub fn guard(&self) -> Guard {
-        let BrokerComponents { cluster, replicas, groups, queues, .. } = &*self.components;
+        let BrokerComponents { router, cluster, replicas, groups, queues, .. } = &*self.components;
         Guard::new(
+            Arc::clone(router),
             Arc::clone(cluster),
             Arc::clone(replicas),
             Arc::clone(groups),

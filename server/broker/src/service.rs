@@ -3,9 +3,10 @@
 
 use super::BrokerComponents;
 use super::cluster::{
-    AwaitReconciliation, Change, CheckTlsFiles, GetBlockers, GetCertificates, GetCondition,
-    GetDifferences, GetDisk, GetDistrusted, GetForks, GetInSync, GetObstacles, GetReplicaEnds,
-    GetSharedSettings, GetStatus, Probe, ReadProbe, RecreateCoordinators, Register, RollCall,
+    AwaitReconciliation, Change, CheckTlsFiles, ConfirmDeletions, GetBlockers, GetCertificates,
+    GetCondition, GetDifferences, GetDisk, GetDistrusted, GetForks, GetInSync, GetObstacles,
+    GetReplicaEnds, GetSharedSettings, GetStatus, Probe, ReadProbe, RecreateCoordinators, Register,
+    RollCall,
 };
 use super::copies::{CheckClaim, GetMirrors, GetRounds, MirrorSessionHeartbeat, ReportRound};
 use super::groups::{
@@ -32,14 +33,14 @@ use super::repair::recover::InspectReplicas;
 use super::replicas::{
     AppendBatch, AppendKeyed, AppendLetter, AwaitReadable, BulkLetters, ClaimKey, Conditional,
     ConfirmFollower, CopyBatches, CopyTransactions, CountRecords, DiskTopics, EndCopied,
-    FetchBatches, FindKey, FindOldest, GetExpiryEnd, GetHeldBack, GetHistory, GetRevision,
-    GetStableEnds, GetTail, GetTransactionHistory, QueryKey, ReadBatches, ReadForLeader,
-    ReadReplica, ReadUndecided, ReadWithMarkers, ReportDiskUsage, ReportScarceInodes, SkipRecords,
-    TrimLog,
+    FetchBatches, FindKey, FindOldest, GetExpiryEnd, GetHeldBack, GetHistory, GetStableEnds,
+    GetTail, GetTransactionHistory, QueryKey, ReadBatches, ReadForLeader, ReadReplica,
+    ReadUndecided, ReadWithMarkers, ReportDiskUsage, ReportScarceInodes, SkipRecords, TrimLog,
 };
 use super::routing::{
-    Call, ConfirmRevision, GetLeaders, GetPermit, Lateness, NotServed, Peers, Permit, RELAY_KIND,
-    Serve, Target, decode_request, encode_not_served, encode_reply, undecodable, with_stages,
+    Call, ConfirmRevision, GET_REVISION_KIND, GetLeaders, GetPermit, Lateness, NotServed, Peers,
+    Permit, RELAY_KIND, Serve, Target, decode_request, encode_not_served, encode_reply,
+    undecodable, with_stages,
 };
 use super::schemas::ChangeSchemas;
 use super::tiering::{
@@ -222,7 +223,7 @@ impl PeerService {
                 Ok(raw.prepare_decoded(cluster, call, terms))
             }
             GetLeaders::KIND => raw.prepare::<GetLeaders>(router),
-            ConfirmRevision::KIND => raw.prepare::<ConfirmRevision>(router),
+            ConfirmRevision::KIND | GET_REVISION_KIND => raw.prepare::<ConfirmRevision>(router),
             GetPermit::KIND => raw.prepare::<GetPermit>(router),
             Change::KIND => raw.prepare::<Change>(cluster),
             GetStatus::KIND => raw.prepare::<GetStatus>(cluster),
@@ -237,6 +238,7 @@ impl PeerService {
             RecreateCoordinators::KIND => raw.prepare::<RecreateCoordinators>(cluster),
             GetForks::KIND => raw.prepare::<GetForks>(cluster),
             RollCall::KIND => raw.prepare::<RollCall>(cluster),
+            ConfirmDeletions::KIND => raw.prepare::<ConfirmDeletions>(cluster),
             Probe::KIND => raw.prepare::<Probe>(cluster),
             GetActivity::KIND => raw.prepare::<GetActivity>(&*components.monitor),
             GetLagHistory::KIND => raw.prepare::<GetLagHistory>(&*components.monitor),
@@ -330,7 +332,6 @@ impl PeerService {
             GetDistrusted::KIND => raw.prepare::<GetDistrusted>(cluster),
             GetDisk::KIND => raw.prepare::<GetDisk>(cluster),
             GetObstacles::KIND => raw.prepare::<GetObstacles>(cluster),
-            GetRevision::KIND => raw.prepare::<GetRevision>(replicas),
             ChangeSchemas::KIND => raw.prepare::<ChangeSchemas>(&components.schemas),
             _ => {
                 // The call comes from a newer version during a rolling upgrade, so the error is

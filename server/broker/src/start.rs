@@ -344,6 +344,7 @@ impl BrokerComponents {
         tasks.spawn("mismatches", cluster().log_mismatches());
         tasks.spawn("check join", cluster().check_join());
         tasks.spawn("metadata members", cluster().maintain_metadata_group());
+        tasks.spawn("name release", cluster().release_names_periodically());
         tasks.spawn("automatic moves", cluster().run_automatic_moves());
         self.repairs.start(live.clone());
         tasks.spawn("liveness", cluster().watch_liveness(tasks.clone()));
@@ -363,6 +364,7 @@ impl BrokerComponents {
                 replicas: replicas(),
                 cluster: cluster(),
                 transactions: Arc::clone(&self.transactions),
+                groups: Arc::clone(&self.groups),
                 holds: Arc::clone(&self.holds),
                 live: live.clone(),
             }

@@ -16,6 +16,7 @@ use server_broker::PartitionDetails;
 use server_broker::{Identity, JoinGroup, LoginPolicy, Polled, Principal};
 use server_core::coordinator::{GroupName, MemberId};
 use server_core::error::{Error, ErrorKind};
+use server_core::metadata::Image;
 use server_core::metadata::Queue;
 use server_core::security::{Operation, ResourceKind};
 use std::net::IpAddr;
@@ -84,17 +85,21 @@ impl RequestPrincipal {
         self.describe_queue_with_details(state, queue).await.0
     }
 
-    /// Describes a queue as [`Self::describe_queue`] does, and returns the details of all its
+    /// Describes a queue as [`Self::describe_queue`] does, and returns the details of those
     /// partitions.
     pub(super) async fn describe_queue_with_details(
         &self,
         state: &HttpState,
         queue: &Queue,
     ) -> (QueueView, Vec<PartitionDetails>) {
-        let (mut view, details) = state.broker.queues().describe_with_details(queue).await;
-        view.summary.topics.retain(|topic| self.sees(ResourceKind::Topic, topic));
-        view.partitions.retain(|partition| self.sees(ResourceKind::Topic, &partition.topic));
-        (view, details)
+        let sees = |topic: &str| self.sees(ResourceKind::Topic, topic);
+        state.broker.queues().describe_with_details(queue, &sees).await
+    }
+
+    /// Returns whether the caller may describe every topic that a queue reads.
+    pub(super) fn sees_topics_of(&self, image: &Image, queue: &Queue) -> bool {
+        let mut topics = queue.topics.keys().filter_map(|id| image.topic_of(*id));
+        topics.all(|(name, _)| self.sees(ResourceKind::Topic, name.as_str()))
     }
 
     /// Returns a queue if the caller may read all of its topics.

@@ -96,6 +96,7 @@ bugs! {
     CopyUnchecked       = "copy-unchecked"        "a copy of a log continues without checking where the target log ends";
     ShortageStays       = "shortage-stays"        "a replica stopped by a full disk or a lack of file descriptors is never restarted";
     ClaimIgnored        = "claim-ignored"         "a topic that a mirror has claimed accepts other writers";
+    NameNotReserved     = "name-not-reserved"     "the name of a deleted topic is reused while its replicas accept writes";
     OriginNotStored     = "origin-not-stored"     "checkpoints of the metadata leave out the origins of copies";
     CopyJoinsTopics     = "copy-joins-topics"     "a copy continues from a source topic that was created again";
     CopyIgnoresRecovery = "copy-ignores-recovery" "a copy continues from a source log that a recovery shortened";

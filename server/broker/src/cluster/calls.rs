@@ -113,6 +113,12 @@ pub(crate) enum Change {
         changes: BTreeMap<String, Option<String>>,
         given: BTreeMap<String, Option<String>>,
     },
+    /// Fails if the topic could not grow to `count` partitions now, and changes nothing.
+    CheckGrowth {
+        name: TopicName,
+        count: u32,
+        assignment: Option<ReplicaAssignment>,
+    },
 }
 
 impl Call for Change {

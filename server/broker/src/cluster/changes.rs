@@ -188,6 +188,14 @@ impl Cluster {
         change: MetadataChangeCall<'_>,
         deadline: Instant,
     ) -> Result<ChangeResult, NotServed> {
+        if let MetadataChangeCall::Change(
+            Change::CreateTopic(topic)
+            | Change::CreateAssignedTopic { topic, .. }
+            | Change::CreateCopy { topic, .. },
+        ) = change
+        {
+            self.release_name(&topic.name).await?;
+        }
         let snapshot = Box::pin(self.snapshot_for(change, deadline)).await;
         let _permit = self.lock_changes(deadline).await?;
         loop {
@@ -209,6 +217,13 @@ impl Cluster {
             let descriptors =
                 |node| self.liveness.descriptors(node).unwrap_or_else(capacity::descriptor_limit);
             capacity::check(&image, &command, descriptors)?;
+            if matches!(change, MetadataChangeCall::Change(Change::CheckGrowth { .. })) {
+                return Ok(ChangeResult {
+                    revision: image.revision(),
+                    groups: Vec::new(),
+                    created,
+                });
+            }
             Box::pin(super::tier_probe::prepare_location(self, &command, deadline)).await?;
 
             let deleted = affected_groups(&image, &command);
@@ -254,6 +269,7 @@ impl Cluster {
             Change::CreateTopic(_)
                 | Change::CreateCopy { .. }
                 | Change::AddPartitions { .. }
+                | Change::CheckGrowth { .. }
                 | Change::CreateCoordinators
         );
         if is_controller && copies_logs {
@@ -403,6 +419,9 @@ impl Cluster {
             }
             Change::AddAssignedPartitions { name, count, assignment } => {
                 plan_growth(image, snapshot, name, *count, Some(assignment))
+            }
+            Change::CheckGrowth { name, count, assignment } => {
+                plan_growth(image, snapshot, name, *count, assignment.as_ref())
             }
             Change::CreateCoordinators => self.plan_coordinators(image, snapshot),
             Change::ReserveProducerIds => propose(Command::ReserveProducerIds),
@@ -595,6 +614,7 @@ fn log_change(change: MetadataChangeCall<'_>, revision: u64) {
         }
         Change::CreateCoordinators => tracing::info!(revision, "coordinators created"),
         Change::ReserveProducerIds => tracing::debug!(revision, "producer ids reserved"),
+        Change::CheckGrowth { .. } => {}
         Change::Finalize => tracing::info!(revision, "the cluster's feature level was raised"),
         Change::Move(request) => {
             let cause = request.cause().name();

@@ -1,19 +1,13 @@
-//! Checks with the controller that the local metadata is not stale.
+//! Checks with the controller that a missing topic is not an effect of stale metadata.
 
 use super::Cluster;
-use super::calls::Change;
-use crate::planner::requests::MoveRequest;
+use crate::routing::METADATA_TIMEOUT;
 use protocol::TopicName;
 use server_core::error::{Error, ErrorKind};
-use server_core::metadata::{Image, MoveCause};
+use server_core::metadata::Image;
 use server_core::tasks::boxed;
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 use uuid::Uuid;
-
-/// The time the controller has to confirm that this node's metadata is current.
-pub(crate) const METADATA_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A topic's id and partition count, if it exists.
 type Shape = Option<(Uuid, u32)>;
@@ -24,27 +18,6 @@ fn is_still_missing(seen: Shape, current: Shape) -> bool {
 }
 
 impl Cluster {
-    /// Returns an image that contains every change that was committed before this call.
-    pub(crate) async fn current_image(&self, deadline: Instant) -> Result<Arc<Image>, Error> {
-        // An empty change returns the controller's current revision.
-        let noop = MoveRequest::Groups { moves: Vec::new(), cause: MoveCause::Operator };
-        let latest = self.change(Change::Move(noop), deadline).await?;
-        let mut images = self.router.images();
-        match timeout_at(deadline, images.wait_for(|image| image.revision() >= latest.revision))
-            .await
-        {
-            Ok(Ok(image)) => Ok(Arc::clone(&image)),
-            Ok(Err(_)) | Err(_) => {
-                Err(Error::new(ErrorKind::NotReady, "this node is behind the controller; retry"))
-            }
-        }
-    }
-
-    /// Returns a [current image](Self::current_image), unless the controller takes too long.
-    pub(crate) async fn confirmed_image(&self) -> Option<Arc<Image>> {
-        self.current_image(Instant::now() + METADATA_TIMEOUT).await.ok()
-    }
-
     /// Verifies an unknown-topic or unknown-partition error against the controller's metadata.
     /// `seen` is the metadata at the start of the request. Returns a retriable error if stale
     /// metadata may have caused the error.
@@ -55,11 +28,8 @@ impl Cluster {
             Error::new(ErrorKind::NotReady, message)
         };
         let deadline = Instant::now() + METADATA_TIMEOUT;
-        let _permit = timeout_at(deadline, self.membership.confirmation_lock.acquire())
-            .await
-            .map_err(|_elapsed| not_ready("other requests are waiting for the controller"))?;
-        let current =
-            self.current_image(deadline).await.map_err(|error| not_ready(&error.message))?;
+        let current = self.router.confirm_image(deadline).await;
+        let current = current.map_err(|error| not_ready(&error.message))?;
         let shape =
             |image: &Image| image.topic(name).ok().map(|topic| (topic.id, topic.partition_count()));
         if is_still_missing(shape(seen), shape(&current)) {

@@ -64,6 +64,7 @@ mod log_ends;
 mod membership;
 mod mismatches;
 mod moves;
+mod name_release;
 mod plan;
 mod probe;
 mod producer_ids;
@@ -97,11 +98,11 @@ pub(super) use differences::{
     GetDifferences, GetDistrusted, METADATA_LOG, difference_view, move_obstacle,
 };
 pub(super) use floor::RollCall;
-pub(super) use freshness::METADATA_TIMEOUT;
 pub(super) use halt::{GetForks, Halt, check_not_halted};
 pub(super) use in_sync::GetInSync;
 pub use membership::{Unready, UnreadyPart};
 pub(super) use mismatches::GetSharedSettings;
+pub(super) use name_release::ConfirmDeletions;
 pub use queue_plans::QUEUE_TOPICS_MAX;
 pub(super) use queue_plans::{QUEUE_PARTITIONS_MAX, QUEUES_MAX, QueueChange, QueueOffsets};
 pub(super) use recreation::RecreateCoordinators;
@@ -115,12 +116,13 @@ pub(super) use tier_probe::{ReadProbe, has_tiered_topic, marker_path};
 use super::planner::History;
 use super::replicas::Replicas;
 use super::routing::Router;
+use crate::routing::ConfirmedImage;
 use in_sync::LaggingReplicas;
 use liveness::Liveness;
 use parking_lot::Mutex;
 use protocol::TopicName;
 use protocol::api::{BrokerView, ClusterView, SettingView, TopicSummary};
-use protocol::levels::DECLARED_SETTINGS_LEVEL;
+use protocol::levels::{DECLARED_SETTINGS_LEVEL, GROWTH_CHECK_LEVEL};
 use raft::{Group, GroupHealth, NodeId};
 use server_core::config::{Config, LiveConfig};
 use server_core::error::{Error, ErrorKind};
@@ -234,9 +236,6 @@ struct NodeMembershipState {
     /// Whether this node has applied all metadata that was committed before it started. Until then,
     /// an object that it does not know may still exist.
     caught_up: watch::Sender<bool>,
-    /// Serializes the staleness checks of client requests, so that requests for a missing topic
-    /// cannot starve metadata changes on the controller.
-    confirmation_lock: Semaphore,
     /// Whether the replicas on this node have caught up with their leaders since it started.
     replica_catch_up: restart::CatchUp,
     /// The reason why the cluster rejects this node, if it does.
@@ -274,7 +273,6 @@ impl Cluster {
     ) -> Self {
         let membership = NodeMembershipState {
             caught_up: watch::Sender::new(false),
-            confirmation_lock: Semaphore::new(1),
             replica_catch_up: restart::CatchUp::new(),
             rejection: watch::Sender::new(None),
             halt: OnceLock::new(),
@@ -452,6 +450,11 @@ impl Cluster {
         Ok(())
     }
 
+    /// Returns this node's configuration with the cluster-wide settings of `image`.
+    pub(crate) fn config_of(&self, image: &ConfirmedImage) -> Config {
+        self.planning.live.with_cluster(image.settings())
+    }
+
     /// Applies the cluster-wide settings to this node whenever they change. Runs for the lifetime
     /// of the broker.
     pub(crate) async fn follow_settings(self: Arc<Self>) {
@@ -564,6 +567,23 @@ impl Cluster {
     /// Validates the growth of a topic against this node's metadata, and changes nothing.
     pub fn check_growth(&self, name: &TopicName, count: u32) -> Result<(), Error> {
         topic_plans::check_growth(&self.image(), name, count)
+    }
+
+    /// Fails if the controller could not place the partitions that a topic gains, and changes
+    /// nothing.
+    #[boxed]
+    pub async fn check_placement(
+        &self,
+        name: &TopicName,
+        count: u32,
+        assignment: Option<ReplicaAssignment>,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        if !self.image().has_level(GROWTH_CHECK_LEVEL) {
+            return Ok(());
+        }
+        let check = Change::CheckGrowth { name: name.clone(), count, assignment };
+        self.change(check, deadline).await.map(drop)
     }
 
     /// Returns all settings that a new topic would have if it were created with `requested`.

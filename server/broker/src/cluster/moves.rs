@@ -74,7 +74,7 @@ impl Cluster {
         since: u64,
         deadline: Instant,
     ) -> bool {
-        let image = self.current_image(deadline).await;
+        let image = self.router.confirm_image(deadline).await;
         image.is_ok_and(|image| image.move_of(group).is_some_and(|pending| pending.since == since))
     }
 

@@ -14,10 +14,10 @@
 //! A broker is also unsafe to stop while its TLS files would not let it return as it is.
 
 use super::Cluster;
-use super::freshness::METADATA_TIMEOUT;
 use super::log_ends::ReplicaLogEnds;
 use super::probe::Survey;
 use super::status::{ClusterStatusReports, pluralize};
+use crate::routing::{ConfirmedImage, METADATA_TIMEOUT};
 use futures::future::join3;
 use protocol::api::StopView;
 use raft::{GroupId, NodeId};
@@ -63,7 +63,8 @@ impl Cluster {
     /// summary of them, followed by the causes. Queries every broker.
     #[boxed]
     pub async fn safe_to_stop(&self, broker: NodeId) -> Result<(StopView, Vec<String>), Error> {
-        let current = self.current_image(Instant::now() + METADATA_TIMEOUT).await;
+        let current = self.router.confirm_image(Instant::now() + METADATA_TIMEOUT).await;
+        let current = current.map(ConfirmedImage::into_image);
         let image = current.clone().unwrap_or_else(|_| self.image());
         if image.broker(broker).is_none() {
             let message = format!("there is no broker {broker}");

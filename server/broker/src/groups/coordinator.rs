@@ -5,6 +5,8 @@
 
 use super::ConsumerGroups;
 use super::classic::ClassicGroups;
+use super::unused_starts::ExpectedGrowth;
+use crate::routing::METADATA_TIMEOUT;
 use crate::routing::{NotServed, Target};
 use futures::StreamExt;
 use futures::future::try_join_all;
@@ -65,6 +67,7 @@ pub(super) struct Coordinator {
     eviction_lock: Semaphore,
     /// Counts the rounds of evictions.
     evictions: AtomicU64,
+    pub(super) expected_growth: Mutex<ExpectedGrowth>,
 }
 
 impl Coordinator {
@@ -90,6 +93,7 @@ impl Coordinator {
             gate,
             eviction_lock,
             evictions,
+            expected_growth: Mutex::default(),
         }
     }
 
@@ -470,7 +474,6 @@ impl ConsumerGroups {
     /// Proposes the commands that are due, and returns when to check again.
     async fn tick(&self, coordinator: &Coordinator, term: u64, topics: &Topics) -> Option<Instant> {
         let now = Instant::now();
-        let may_expire = self.cluster.has_compared_clocks();
         let moment = Moment { now: now.into_std(), ms: self.cluster.now_ms() };
         let retention = self.live.current().offset_retention;
         let catalog = Catalog { topics, visibility: &self.acls };
@@ -479,15 +482,19 @@ impl ConsumerGroups {
             leadership.set_retention(retention);
             leadership.due_within(groups, catalog, moment, self.rebalance_delay)
         });
+        // An old retention may have been raised since, and a wrong clock makes every offset old.
+        let may_expire = self.cluster.has_compared_clocks()
+            && (due.commands.iter().all(|command| expiring_group(command).is_none())
+                || self.is_retention_current(retention).await);
+        // The members that join a classic group would lose the offsets that they are about to
+        // fetch.
         due.commands.retain(|command| {
-            // Expire nothing until the clocks are compared, or while a classic group rebalances.
-            // Its joining members would lose the offsets that they are about to fetch.
-            !matches!(command, Command::Abandon { group, .. } | Command::ExpireOffsets { group, .. }
-                if !may_expire || coordinator.classics.is_rebalancing(term, group))
+            expiring_group(command)
+                .is_none_or(|group| may_expire && !coordinator.classics.is_rebalancing(term, group))
         });
         let group = coordinator.group.id();
         let target = Target { group, name: self.router.name_of(group), candidates: Vec::new() };
-        let deadline = now + TIMER_COMMAND_TIMEOUT;
+        let deadline = Instant::now() + TIMER_COMMAND_TIMEOUT;
         let context = CoordinatorContext { groups: self, coordinator, target: &target, deadline };
         let mut outcome = stream::iter(due.commands)
             .map(|command| async move {
@@ -527,5 +534,19 @@ impl ConsumerGroups {
         let retry = (!all_succeeded || !may_expire).then(|| Instant::now() + RETRY_BACKOFF);
         let classics = context.tick_classics(term).await;
         due.next.map(Instant::from_std).into_iter().chain(retry).chain(classics).min()
+    }
+
+    async fn is_retention_current(&self, retention: Duration) -> bool {
+        let image = self.router.confirm_image(Instant::now() + METADATA_TIMEOUT).await;
+        image.is_ok_and(|image| self.cluster.config_of(&image).offset_retention == retention)
+    }
+}
+
+/// Returns the group whose offsets a command deletes because of their age.
+fn expiring_group(command: &Command) -> Option<&GroupName> {
+    if let Command::Abandon { group, .. } | Command::ExpireOffsets { group, .. } = command {
+        Some(group)
+    } else {
+        None
     }
 }

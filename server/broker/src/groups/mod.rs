@@ -41,6 +41,7 @@ mod reset_marks;
 mod serve;
 mod share;
 mod start_offsets;
+mod unused_starts;
 
 pub(super) use activity::GetGroupActivity;
 pub(super) use bulk::{CommitForward, ExportOffsets};
@@ -262,8 +263,13 @@ impl ConsumerGroups {
         group: &GroupName,
         partitions: Option<Vec<TopicPartition>>,
     ) -> Result<Vec<CommittedOffset>, Error> {
+        let lists_all = partitions.is_none();
         let request = GetCommitted { group: group.clone(), partitions };
-        let rows = self.call_coordinator(group, request, Instant::now() + READ_TIMEOUT).await?;
+        let mut rows = self.call_coordinator(group, request, Instant::now() + READ_TIMEOUT).await?;
+        if lists_all {
+            let missing = self.missing_partitions(rows.iter().map(|(at, _)| at)).await;
+            rows.retain(|(at, _)| !missing.contains(at));
+        }
         let image = self.router.image();
         let row = |(tp, stored): (TopicPartition, Option<Committed>)| {
             let stored = stored.filter(|stored| is_current_offset(&image, &tp, stored));

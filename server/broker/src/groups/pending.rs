@@ -45,7 +45,9 @@ impl ConsumerGroups {
     ) -> Result<Vec<(CommittedOffset, bool)>, Error> {
         let deadline = Instant::now() + READ_TIMEOUT;
         let request = GetOffsetsWithStability { group: group.clone(), partitions };
-        let rows = self.call_coordinator(group, request, deadline).await?;
+        let mut rows = self.call_coordinator(group, request, deadline).await?;
+        let missing = self.missing_partitions(rows.iter().map(|(at, ..)| at)).await;
+        rows.retain(|(at, ..)| !missing.contains(at));
         let image = self.router.image();
         let rows = rows.into_iter().map(|(tp, stored, is_pending)| {
             let stored = stored.filter(|stored| {

@@ -155,7 +155,8 @@ impl Serve<GetHolds> for ConsumerGroups {
         let context =
             CoordinatorContext { groups: self, coordinator: &coordinator, target, deadline };
         context.confirm_leadership().await?;
-        let topics = Topics::of(&self.router.image());
+        // With old metadata, a member's pattern could miss a partition that it reads.
+        let topics = Topics::of(&*self.router.confirm_image(deadline).await?);
         let since_ms = self.cluster.now_ms().saturating_sub(ACTIVE_PERIOD_MS);
         Ok(CoordinatorHolds(coordinator.groups.with_groups(|groups| {
             readers::holds(groups, &topics, &partitions, since_ms, starts_at_earliest)
@@ -195,6 +196,7 @@ impl Serve<StartAddedPartitions> for ConsumerGroups {
         let coordinator = self.coordinator(target.group)?;
         let context =
             CoordinatorContext { groups: self, coordinator: &coordinator, target, deadline };
+        coordinator.expected_growth.lock().expect(context.leader_term()?, Instant::now());
         context.confirm_leadership().await?;
         let topics = self.topics_since(metadata_revision).await;
         let mut names =

@@ -15,6 +15,7 @@
 
 use protocol::api::{Impact, JobsAtRisk, Loss, LossKind};
 use server_core::error::{Error, ErrorCause, ErrorKind};
+use server_core::security::ResourceKind;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
@@ -303,18 +304,20 @@ impl Effect {
 }
 
 /// Sums the tallies of each topic. `subject` identifies what the change applies to, and `sees`
-/// selects the readers that may be named.
+/// selects the topics and readers that may be named. A loss in another topic has no count either.
 pub(super) fn impact(
     subject: &impl Hash,
     tallies: Vec<(Option<String>, Tally)>,
-    sees: impl Fn(&str) -> bool,
+    sees: impl Fn(ResourceKind, &str) -> bool,
 ) -> Impact {
     let readers = tallies.iter().filter_map(|(_, tally)| tally.reader.as_deref());
-    let readers: BTreeSet<&str> = readers.filter(|name| sees(name)).collect();
+    let readers: BTreeSet<&str> = readers.filter(|name| sees(ResourceKind::Group, name)).collect();
     let named: BTreeSet<String> =
         readers.into_iter().take(READERS_MAX).map(str::to_owned).collect();
     let mut sums: BTreeMap<_, (Amount, bool)> = BTreeMap::new();
     for (topic, Tally { kind, reader, amount, has_dead }) in tallies {
+        let is_hidden = topic.as_ref().is_some_and(|name| !sees(ResourceKind::Topic, name));
+        let (topic, amount) = if is_hidden { (None, Amount::Unknown) } else { (topic, amount) };
         let key = (kind, reader.filter(|name| named.contains(name)), topic);
         let sum = sums.entry(key).or_insert((Amount::Exactly(0), false));
         *sum = (sum.0.plus(amount), sum.1 || has_dead);
@@ -399,6 +402,7 @@ fn describe(
     amount: Amount,
     has_dead: bool,
 ) -> String {
+    let is_named = topic.is_some();
     let topic = topic.map_or_else(|| "its topics".to_owned(), |name| format!("topic {name}"));
     let count = |noun: &str| {
         let plural = if amount.number() == Some(1) { "" } else { "s" };
@@ -439,6 +443,9 @@ fn describe(
         }
         LossKind::JobOrder => {
             format!("{queue} is ordered by key, and new jobs of {topic} could overtake {jobs}")
+        }
+        LossKind::DeadLetterTopic if !is_named => {
+            format!("{queue} would lose its dead-letter topic")
         }
         LossKind::DeadLetterTopic => format!("{queue} would lose its dead-letter {topic}"),
         LossKind::OpenTransactions => {
@@ -621,7 +628,7 @@ mod tests {
             let reader = Some((*reader).to_owned()).filter(|name| !name.is_empty());
             (Some("t".to_owned()), Tally { kind: *kind, reader, amount: *amount, has_dead: false })
         };
-        impact(&subject, losses.iter().map(tally).collect(), |name| !name.starts_with("secret"))
+        impact(&subject, losses.iter().map(tally).collect(), |_, name| !name.starts_with("secret"))
     }
 
     #[test]

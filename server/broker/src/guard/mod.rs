@@ -20,6 +20,7 @@ use crate::cluster::Cluster;
 use crate::groups::ConsumerGroups;
 use crate::queues::Queues;
 use crate::replicas::{Fetch, Replicas};
+use crate::routing::{ConfirmedImage, Router};
 use futures::{StreamExt, stream};
 use losses::{Amount, Effect, LogState, PartitionState, QueueState, Severity, Tally};
 use protocol::TopicPartition;
@@ -48,11 +49,9 @@ const LOOKUPS_IN_FLIGHT_MAX: usize = 32;
 /// The maximum decompressed size of a batch that is searched for keys.
 const SAMPLE_BYTES_MAX: usize = 1 << 20;
 
-/// Selects the queues and groups that the caller may describe.
-type Sees<'a> = &'a (dyn Fn(&str) -> bool + Sync);
-
 /// Reports what changes would destroy, and refuses them unless the request accepts that.
 pub struct Guard {
+    router: Arc<Router>,
     cluster: Arc<Cluster>,
     replicas: Arc<Replicas>,
     groups: Arc<ConsumerGroups>,
@@ -76,21 +75,32 @@ impl Readers {
 
 impl Guard {
     pub(crate) fn new(
+        router: Arc<Router>,
         cluster: Arc<Cluster>,
         replicas: Arc<Replicas>,
         groups: Arc<ConsumerGroups>,
         queues: Arc<Queues>,
     ) -> Self {
-        Self { cluster, replicas, groups, queues }
+        Self { router, cluster, replicas, groups, queues }
     }
 
-    /// Returns everything that `changes` would destroy.
+    /// Brings this node's metadata up to date. A caller that builds its changes from the metadata
+    /// must call this first, or it may not know that it changes a queue at all.
+    pub async fn confirm_metadata(&self) -> Result<(), Error> {
+        self.confirm_image().await.map(drop)
+    }
+
+    async fn confirm_image(&self) -> Result<ConfirmedImage, Error> {
+        self.router.confirm_image(Instant::now() + LOOKUP_TIMEOUT).await
+    }
+
+    /// Returns everything that `changes` would destroy, as far as `permissions` may describe it.
     pub async fn preview(
         &self,
         changes: &[GuardedChange],
-        sees: &(dyn Fn(&str) -> bool + Sync),
+        permissions: &Permissions,
     ) -> Result<Impact, Error> {
-        Box::pin(self.assess(changes, Severity::Records, sees)).await
+        Box::pin(self.assess(changes, Severity::Records, permissions)).await
     }
 
     /// Fails unless `consent` covers what `changes` would destroy. Returns the scheduled jobs that
@@ -99,32 +109,38 @@ impl Guard {
         &self,
         changes: &[GuardedChange],
         consent: Consent<'_>,
-        sees: &(dyn Fn(&str) -> bool + Sync),
+        permissions: &Permissions,
     ) -> Result<JobsAtRisk, Error> {
         if consent == Consent::All {
-            return Box::pin(self.scheduled_jobs(changes)).await;
+            return Box::pin(self.scheduled_jobs(changes, permissions)).await;
         }
-        let impact = Box::pin(self.assess(changes, consent.counts_from(), sees)).await?;
+        let impact = Box::pin(self.assess(changes, consent.counts_from(), permissions)).await?;
         losses::admit(&impact, consent)?;
         Ok(impact.scheduled_jobs())
     }
 
-    /// Fails if a request of Kafka's protocol or of the REST Proxy would destroy jobs. The error
-    /// names only the queues that a caller with `permissions` may describe.
+    /// Fails if a request of Kafka's protocol or of the REST Proxy would destroy jobs.
     #[boxed]
     pub async fn admit_as_in_kafka(
         &self,
         change: GuardedChange,
         permissions: &Permissions,
     ) -> Result<(), Error> {
-        let sees = |name: &str| permissions.may(Operation::Describe, ResourceKind::Group, name);
-        self.admit(&[change], Consent::AsInKafka, &sees).await.map(drop)
+        self.admit(&[change], Consent::AsInKafka, permissions).await.map(drop)
     }
 
     /// Counts the scheduled jobs that `changes` take away. Only their queues are asked, so no
     /// other reader or partition can delay a request that accepts every loss.
-    async fn scheduled_jobs(&self, changes: &[GuardedChange]) -> Result<JobsAtRisk, Error> {
-        let (image, Scope { cuts, .. }) = self.scope(changes)?;
+    async fn scheduled_jobs(
+        &self,
+        changes: &[GuardedChange],
+        permissions: &Permissions,
+    ) -> Result<JobsAtRisk, Error> {
+        let image = self.confirm_image().await?;
+        let mut cuts = self.scope(&image, changes)?.cuts;
+        cuts.retain(|it| {
+            permissions.may(Operation::Describe, ResourceKind::Topic, it.at.topic.as_str())
+        });
         let mut lookups: Vec<(String, Cut)> = Vec::new();
         for cut in &cuts {
             for queue in image.queues() {
@@ -148,10 +164,11 @@ impl Guard {
         &self,
         changes: &[GuardedChange],
         lowest: Severity,
-        sees: Sees<'_>,
+        permissions: &Permissions,
     ) -> Result<Impact, Error> {
-        let (image, Scope { cuts, certain: mut tallies, offset_retention, subject }) =
-            self.scope(changes)?;
+        let image = self.confirm_image().await?;
+        let Scope { cuts, certain: mut tallies, offset_retention, subject } =
+            self.scope(&image, changes)?;
         let readers = Box::pin(self.readers(&image, &cuts, lowest)).await;
         let deadline = Instant::now() + LOOKUP_TIMEOUT;
         let (image, readers) = (&*image, &readers);
@@ -165,28 +182,31 @@ impl Guard {
         });
         tallies.extend(counts.in_any_order(LOOKUPS_IN_FLIGHT_MAX).concat().await);
         if let Some(retention) = offset_retention {
-            // Report one sum for each group, which bounds the response and names no topic that the
-            // caller may not describe.
-            let unread = Box::pin(self.tally_expiring_offsets(retention)).await;
+            // Report one sum for each group, which bounds the response.
+            let unread = Box::pin(self.tally_expiring_offsets(retention, permissions)).await;
             tallies.extend(unread.into_iter().map(|tally| (None, tally)));
         }
         tallies.retain(|(_, tally)| Severity::of(tally.kind) >= lowest);
-        // Check the scope again, because a topic or queue may have been recreated during the
-        // lookups.
-        if self.scope(changes)?.1.subject != subject {
-            let message = "the topic or queue was recreated or reset during the request";
+        // Check the scope again, because a topic or queue may have been created or recreated during
+        // the lookups.
+        let after = self.confirm_image().await?;
+        let later = self.scope(&after, changes)?;
+        let is_new = |queue: &&Arc<Queue>| !image.has_queue(&queue.name);
+        let mut new_queues = after.queues().filter(is_new);
+        if later.subject != subject
+            || new_queues.any(|queue| later.cuts.iter().any(|cut| concerns(cut, queue)))
+        {
+            let message = "a topic or queue was created or reset during the request";
             return Err(Error::new(ErrorKind::NotReady, message));
         }
+        let sees = |kind, name: &str| permissions.may(Operation::Describe, kind, name);
         Ok(losses::impact(&subject, tallies, sees))
     }
 
-    fn scope(&self, changes: &[GuardedChange]) -> Result<(Arc<Image>, Scope), Error> {
-        // Require current metadata, because a stale image may lack an affected queue.
-        self.cluster.check_caught_up()?;
-        let image = self.cluster.metadata();
+    fn scope(&self, image: &ConfirmedImage, changes: &[GuardedChange]) -> Result<Scope, Error> {
         let mut scope = Scope::default();
         for change in changes {
-            scope.add(&image, change, |name, changes| {
+            scope.add(image, change, |name, changes| {
                 self.cluster.settings_after(image.topic(name)?, changes)
             })?;
             if let GuardedChange::ClusterSettings(settings) = change {
@@ -195,12 +215,16 @@ impl Guard {
                 scope.offset_retention = shorter_offset_retention(current, planned);
             }
         }
-        Ok((image, scope))
+        Ok(scope)
     }
 
     /// Counts the unread records behind the offsets that `retention` deletes within
     /// [`RETENTION_HORIZON`].
-    async fn tally_expiring_offsets(&self, retention: Duration) -> Vec<Tally> {
+    async fn tally_expiring_offsets(
+        &self,
+        retention: Duration,
+        permissions: &Permissions,
+    ) -> Vec<Tally> {
         let ms = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
         let used_by_ms =
             self.cluster.now_ms().saturating_add(ms(RETENTION_HORIZON) - ms(retention));
@@ -219,7 +243,13 @@ impl Guard {
             let log = timeout_at(deadline, Box::pin(self.log_state(&at, offsets))).await;
             let log = log.ok().and_then(Result::ok);
             let state = PartitionState { log, groups: Some(groups), ..PartitionState::default() };
-            losses::tally(&Effect::OffsetsExpire, u64::MAX, &state)
+            let mut tallies = losses::tally(&Effect::OffsetsExpire, u64::MAX, &state);
+            if !permissions.may(Operation::Describe, ResourceKind::Topic, at.topic.as_str()) {
+                for tally in &mut tallies {
+                    tally.amount = Amount::Unknown;
+                }
+            }
+            tallies
         });
         counts.in_any_order(LOOKUPS_IN_FLIGHT_MAX).concat().await
     }

@@ -142,7 +142,7 @@ impl Keys {
                 matches!(error.kind, ErrorKind::UnknownTopic | ErrorKind::UnknownPartition)
             });
             if is_unknown && lookup != Lookup::Leader {
-                Box::pin(self.router.linearizable_image(deadline)).await?;
+                self.router.confirm_image(deadline).await?;
             }
             if shape(seen) == shape(topic()) {
                 return found;

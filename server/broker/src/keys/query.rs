@@ -82,7 +82,7 @@ impl TopicQuery<'_> {
         }
         let confirming = async {
             if is_linearizable && !surveys_metadata {
-                Box::pin(router.linearizable_image(self.deadline)).await?;
+                router.confirm_image(self.deadline).await?;
             }
             Ok(())
         };

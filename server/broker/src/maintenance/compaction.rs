@@ -13,15 +13,17 @@ use super::turns::{KeyMemory, Turn};
 use crate::cluster::Cluster;
 use crate::repair::Repairs;
 use crate::replicas::Replicas;
-use crate::routing::Router;
+use crate::routing::{ConfirmedImage, Router};
 use futures::StreamExt;
 use futures::future::join;
 use futures::stream::FuturesUnordered;
 use raft::{Group, GroupId, Offset, Outcome, Proposal, Role};
-use server_core::compaction::{AppendTimes, CompactionLag, CompactionPolicy, Goal, Pass, Progress};
+use server_core::compaction::{
+    AppendTimes, Compact, CompactionLag, CompactionPolicy, Goal, Pass, Progress,
+};
 use server_core::config::{Config, LiveConfig};
 use server_core::fan_out::join_all;
-use server_core::metadata::Image;
+use server_core::metadata::{Image, Topic};
 use server_core::partition::{Command, PartitionState};
 use server_core::retention::Extent;
 use server_core::tasks::blocking;
@@ -51,7 +53,7 @@ const REPACKS_MAX: usize = 2;
 
 /// A replica of a compacted topic.
 struct CompactedReplica {
-    topic: Uuid,
+    topic: Arc<Topic>,
     group: Group,
     state: Arc<PartitionState>,
     /// `None` if compaction was turned off before this replica reached the last goal. It must still
@@ -143,8 +145,8 @@ impl Compactor {
             }
             let mut due: BTreeMap<Uuid, Vec<CompactedReplica>> = BTreeMap::new();
             for replica in self.compacted_replicas(&self.router.image()) {
-                if replica.due_goal().is_some() && !busy.contains(&replica.topic) {
-                    due.entry(replica.topic).or_default().push(replica);
+                if replica.due_goal().is_some() && !busy.contains(&replica.topic.id) {
+                    due.entry(replica.topic.id).or_default().push(replica);
                 }
             }
             for (topic, replicas) in due {
@@ -188,7 +190,7 @@ impl Compactor {
             append_times = self.sample_append_times(&mut replicas, append_times).await;
             let mut jobs: BTreeMap<Uuid, Job> = BTreeMap::new();
             for replica in replicas {
-                jobs.entry(replica.topic).or_default().compacted.push(replica);
+                jobs.entry(replica.topic.id).or_default().compacted.push(replica);
             }
             for (topic, group) in self.uncompacted_with_commands(&image) {
                 jobs.entry(topic).or_default().with_queues.push(group);
@@ -238,7 +240,7 @@ impl Compactor {
                 let lag = topic.settings.compaction_lag();
                 let is_compact_only = topic.settings.is_compacted_only();
                 let replica = CompactedReplica {
-                    topic: topic.id,
+                    topic: Arc::clone(topic),
                     group,
                     state,
                     cleaning,
@@ -293,7 +295,7 @@ impl Compactor {
 
     /// Proposes a new compaction goal for a partition, if this node leads it and compaction is due.
     async fn decide_compaction(&self, replica: &CompactedReplica, permits: &Permits) {
-        let CompactedReplica { group, state, cleaning, lag, overdue, .. } = replica;
+        let CompactedReplica { topic, group, state, cleaning, lag, overdue, .. } = replica;
         let Some(cleaning) = cleaning else { return };
         if !matches!(group.role(), Role::Leading { .. }) {
             return;
@@ -318,16 +320,35 @@ impl Compactor {
         let due = |decided| cleaning.due_with_lag(log, &decided, *lag, overdue, now_ms);
         let Some(mut compact) = due(decided.clone()) else { return };
         let _permit = permits.proposals.acquire().await;
+        let Ok(image) = self.router.confirm_image(Instant::now() + PROPOSAL_TIMEOUT).await else {
+            return;
+        };
         if compact.goal.tombstones_below > decided.goal().tombstones_below {
-            let limit = self.repairs.expiry_limit(group, cleaning.tombstones_kept).await;
-            let limit = self
-                .first_needed_tombstone(group.id())
-                .await
-                .map_or(limit, |needed| needed.min(limit));
+            let mut limit = self.repairs.expiry_limit(group, cleaning.tombstones_kept).await;
+            // The default time for tombstones waits for the readers that have yet to see them.
+            if !topic.settings.has_chosen_tombstone_retention()
+                && let Some(hold) = self.holds.find(&image, &[group.id()]).await.get(&group.id())
+            {
+                limit = limit.min(hold.offset);
+            }
             let Some(limited) = due(decided.expiring_below(limit)) else { return };
             compact = limited;
         }
+        self.propose_goal(&image, replica, compact).await;
+    }
+
+    async fn propose_goal(
+        &self,
+        image: &ConfirmedImage,
+        replica: &CompactedReplica,
+        compact: Compact,
+    ) {
+        let CompactedReplica { topic, group, state, .. } = replica;
         let _no_comparison = state.goal_lock.write().await;
+        // The settings have changed, so the next check decides by the new ones.
+        if !image.confirms(group.id(), &topic.settings) {
+            return;
+        }
         let proposal = Proposal::command(storage::codec::encode(&Command::Compact(compact)));
         let outcome = group.propose(proposal, Instant::now() + PROPOSAL_TIMEOUT).await;
         let partition = self.router.name_of(group.id());
@@ -339,16 +360,6 @@ impl Compactor {
                 tracing::debug!(partition, ?goal, ?outcome, "compaction not decided");
             }
         }
-    }
-
-    /// Returns the offset from which readers need the tombstones, if the topic waits for them.
-    async fn first_needed_tombstone(&self, group: GroupId) -> Option<Offset> {
-        let image = self.router.image();
-        let (_, _, topic, _) = image.group(group)?;
-        if topic.settings.has_chosen_tombstone_retention() {
-            return None;
-        }
-        Some(self.holds.find(&[group]).await.remove(&group)?.offset)
     }
 
     /// Compacts the local replicas of a topic up to their goals.

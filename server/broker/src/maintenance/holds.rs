@@ -10,8 +10,10 @@
 //! The leader of a partition looks up the holds only before a deletion.
 
 use crate::groups::ConsumerGroups;
-use crate::replicas::{READ_TIMEOUT, Replicas, format_size};
-use crate::routing::{NotServed, Router, Serve, Target, declare_call, plain_messages};
+use crate::replicas::{Replicas, format_size};
+use crate::routing::{
+    ConfirmedImage, NotServed, Router, Serve, Target, declare_call, plain_messages,
+};
 use parking_lot::Mutex;
 use protocol::{TopicName, TopicPartition};
 use raft::{GroupId, Offset};
@@ -37,7 +39,7 @@ pub(super) enum Holder {
     Group(String),
     /// The queue whose dead letters have no reader.
     DeadLetters(String),
-    /// The readers could not be determined.
+    /// The settings or the readers could not be determined.
     Unknown,
 }
 
@@ -46,6 +48,10 @@ pub(super) enum Holder {
 pub(super) struct Hold {
     pub(super) offset: Offset,
     pub(super) holder: Holder,
+}
+
+impl Hold {
+    pub(super) const UNKNOWN: Self = Self { offset: Offset::ZERO, holder: Holder::Unknown };
 }
 
 /// The records of a topic that are kept beyond its retention.
@@ -68,6 +74,10 @@ impl HeldTopic {
                 format!("a {kind}")
             }
         };
+        if !sees(ResourceKind::Topic, topic.as_str()) {
+            return None;
+        }
+        let size = format_size(*bytes);
         let (reason, remedy) = match holder {
             Holder::Queue(name) => (
                 format!("{} has unfinished, scheduled or dead jobs in it", named("queue", name)),
@@ -81,16 +91,16 @@ impl HeldTopic {
                 "trim the topic",
             ),
             Holder::Unknown => {
-                ("its readers are unknown".to_owned(), "restore or upgrade the group coordinators")
+                return Some(format!(
+                    "topic {topic} keeps {size} beyond its retention, because its settings or its \
+                     readers are unknown; restore the controller and the group coordinators"
+                ));
             }
         };
-        let size = format_size(*bytes);
-        sees(ResourceKind::Topic, topic.as_str()).then(|| {
-            format!(
-                "topic {topic} keeps {size} beyond the default retention, because {reason}; \
-                 {remedy}, or set retention.ms"
-            )
-        })
+        Some(format!(
+            "topic {topic} keeps {size} beyond the default retention, because {reason}; {remedy}, \
+             or set retention.ms"
+        ))
     }
 }
 
@@ -125,19 +135,14 @@ impl Holds {
 
     /// Returns the holds on those of some local partitions that have one.
     #[boxed]
-    pub(super) async fn find(&self, partitions: &[GroupId]) -> BTreeMap<GroupId, Hold> {
+    pub(super) async fn find(
+        &self,
+        image: &ConfirmedImage,
+        partitions: &[GroupId],
+    ) -> BTreeMap<GroupId, Hold> {
         if partitions.is_empty() {
             return BTreeMap::new();
         }
-        let unknown = || {
-            let hold = Hold { offset: Offset::ZERO, holder: Holder::Unknown };
-            partitions.iter().map(|id| (*id, hold.clone())).collect()
-        };
-        // Require current metadata, because a stale image may lack a queue or the coordinators.
-        if self.replicas.await_current_metadata(Instant::now() + READ_TIMEOUT).await.is_err() {
-            return unknown();
-        }
-        let image = self.router.image();
         let place = |id: &GroupId| {
             let (name, partition, topic, _) = image.group(*id)?;
             Some((TopicPartition::new(name.clone(), partition), topic.id))
@@ -145,7 +150,7 @@ impl Holds {
         let Ok(mut of_groups) =
             self.groups.holds(partitions.iter().filter_map(place).collect()).await
         else {
-            return unknown();
+            return partitions.iter().map(|id| (*id, Hold::UNKNOWN)).collect();
         };
         let lowest = |id: &GroupId| {
             let (at, _) = place(id)?;
@@ -153,8 +158,8 @@ impl Holds {
                 offset: Offset::new(offset),
                 holder: Holder::Group(name.to_string()),
             });
-            let of_readers = of_group.into_iter().chain(self.queue_hold(&image, *id)).min();
-            Some((*id, of_readers.or_else(|| dead_letter_hold(&image, &at.topic))?))
+            let of_readers = of_group.into_iter().chain(self.queue_hold(image, *id)).min();
+            Some((*id, of_readers.or_else(|| dead_letter_hold(image, &at.topic))?))
         };
         partitions.iter().filter_map(lowest).collect()
     }

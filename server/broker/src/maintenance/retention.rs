@@ -1,20 +1,24 @@
 //! Retention. Periodically, this node checks the partitions that it leads and proposes the trims
 //! that their topics' settings require. Every replica then deletes its own segments.
 //!
-//! A default `retention.ms` waits for the [holds](super::holds) of readers. A partition with a
+//! Nothing is trimmed until the controller has confirmed those settings. A default `retention.ms`
+//! also waits for the [holds](super::holds) of readers. A partition with a
 //! replica on a low disk is checked every second, by the same rules. Each check also expires
 //! archived idempotency keys, because they keep entries in the log too.
 
 use super::holds::{HeldTopic, Hold, Holds};
 use crate::cluster::Cluster;
+use crate::groups::ConsumerGroups;
 use crate::replicas::Replicas;
-use crate::routing::Router;
+use crate::routing::{ConfirmedImage, Router};
 use crate::transactions::Transactions;
 use futures::StreamExt;
 use futures::stream;
 use protocol::TopicName;
 use raft::{Group, GroupId, NotAppended, Offset, Outcome, Role};
 use server_core::config::LiveConfig;
+use server_core::fan_out::FanOut;
+use server_core::metadata::Topic;
 use server_core::retention::{Extent, Retention};
 use server_core::tasks::blocking;
 use std::io;
@@ -38,7 +42,9 @@ const EMPTY_HOLD_OFFSETS_MAX: u64 = 1024;
 /// A log in which retention would remove records if no reader needed them.
 struct DueLog {
     group: Group,
-    topic: TopicName,
+    name: TopicName,
+    /// The topic, with the settings by which the log is due.
+    topic: Arc<Topic>,
     retention: Retention,
     chosen: Retention,
     sealed: Vec<SealedEnd>,
@@ -69,19 +75,13 @@ impl DueLog {
     }
 }
 
-/// The result of one check.
-#[derive(Default)]
-struct Checked {
-    trims: Vec<(Group, Offset)>,
-    held: Vec<(GroupId, HeldTopic)>,
-}
-
 /// Trims logs that exceed their retention time or size.
 pub(crate) struct RetentionEnforcer {
     pub(crate) router: Arc<Router>,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) transactions: Arc<Transactions>,
+    pub(crate) groups: Arc<ConsumerGroups>,
     pub(crate) holds: Arc<Holds>,
     /// The live settings, which include the interval between checks.
     pub(crate) live: LiveConfig,
@@ -102,10 +102,9 @@ impl RetentionEnforcer {
             let due = self.due_logs(&groups, |group, error| {
                 tracing::warn!(partition = group.name(), %error, "cannot check retention");
             });
-            let Checked { trims, held } = self.apply_holds(due.await).await;
-            self.holds.set_held(held);
-            self.trim_all(trims).await;
+            self.holds.set_held(self.enforce(due.await).await);
             self.maintain_archives(&groups).await;
+            self.groups.drop_unused_starts(&groups).await;
             drop(groups);
             self.live.pause(|config| config.retention_check).await;
         }
@@ -117,15 +116,7 @@ impl RetentionEnforcer {
             let mut groups = self.router.node().groups();
             groups.retain(|group| self.replicas.is_on_low_disk(group.id()));
             // The periodic check reports unreadable logs.
-            let due = self.due_logs(&groups, |_, _| {}).await;
-            // Refresh the metadata and check again, because such frequent checks would otherwise
-            // apply the old value of a limit that has just been raised.
-            let deadline = Instant::now() + TRIM_TIMEOUT;
-            if !due.is_empty() && self.replicas.await_current_metadata(deadline).await.is_ok() {
-                let due: Vec<_> = due.into_iter().map(|log| log.group).collect();
-                let due = self.due_logs(&due, |_, _| {}).await;
-                self.trim_all(self.apply_holds(due).await.trims).await;
-            }
+            self.enforce(self.due_logs(&groups, |_, _| {}).await).await;
             self.maintain_archives(&groups).await;
         }
     }
@@ -148,23 +139,37 @@ impl RetentionEnforcer {
         due
     }
 
-    async fn apply_holds(&self, due: Vec<DueLog>) -> Checked {
+    /// Trims the logs that are due, and returns the expired records that remain.
+    async fn enforce(&self, due: Vec<DueLog>) -> Vec<(GroupId, HeldTopic)> {
+        if due.is_empty() {
+            return Vec::new();
+        }
+        let image = self.router.confirm_image(Instant::now() + TRIM_TIMEOUT).await;
+        let mut reports = Vec::new();
+        let Ok(image) = &image else {
+            for log in &due {
+                let report = self.held_topic(log, log.log_start, &Hold::UNKNOWN).await;
+                reports.extend(report.map(|report| (log.group.id(), report)));
+            }
+            return reports;
+        };
         let waiting = due.iter().filter(|log| log.depends_on_readers()).map(|log| log.group.id());
-        let holds = self.holds.find(&waiting.collect::<Vec<_>>()).await;
-        let mut checked = Checked::default();
-        for log in due {
+        let holds = self.holds.find(image, &waiting.collect::<Vec<_>>()).await;
+        let mut trims = Vec::new();
+        for log in &due {
             let hold = holds.get(&log.group.id()).filter(|_| !planted!(RetentionIgnoresReaders));
             let to = hold.map_or(log.start_without_readers(), |hold| log.start_for(hold.offset));
             if let Some(hold) = hold
-                && let Some(held) = self.held_topic(&log, to, hold).await
+                && let Some(report) = self.held_topic(log, to, hold).await
             {
-                checked.held.push((log.group.id(), held));
+                reports.push((log.group.id(), report));
             }
             if to > log.log_start {
-                checked.trims.push((log.group, to));
+                trims.push(self.trim(image, log, to));
             }
         }
-        checked
+        stream::iter(trims).in_any_order(TRIMS_IN_FLIGHT_MAX).count().await;
+        reports
     }
 
     /// Describes the expired records that remain from `start` on, unless the holder has read them
@@ -182,16 +187,15 @@ impl RetentionEnforcer {
             |it: &&SealedEnd| start < it.marker.next_offset && it.marker.next_offset <= end;
         let bytes =
             log.sealed.iter().chain(&log.active).filter(is_held).map(|segment| segment.bytes).sum();
-        Some(HeldTopic { topic: log.topic.clone(), holder: hold.holder.clone(), bytes })
+        Some(HeldTopic { topic: log.name.clone(), holder: hold.holder.clone(), bytes })
     }
 
-    async fn trim_all(&self, due: Vec<(Group, Offset)>) {
-        stream::iter(due)
-            .for_each_concurrent(TRIMS_IN_FLIGHT_MAX, |(group, to)| self.trim(group, to))
-            .await;
-    }
-
-    async fn trim(&self, group: Group, to: Offset) {
+    async fn trim(&self, image: &ConfirmedImage, log: &DueLog, to: Offset) {
+        let group = &log.group;
+        // The settings have changed, so the next check decides by the new ones.
+        if !image.confirms(group.id(), &log.topic.settings) {
+            return;
+        }
         let name = self.router.name_of(group.id());
         match group.trim(to, Instant::now() + TRIM_TIMEOUT).await {
             Outcome::Appended(_) => tracing::debug!(partition = name, %to, "retention trimmed"),
@@ -236,7 +240,8 @@ impl RetentionEnforcer {
         let missing = group.missing_records().filter(|_| replica.tier().evicted().is_none());
         let log = DueLog {
             group: group.clone(),
-            topic: name.clone(),
+            name: name.clone(),
+            topic: Arc::clone(topic),
             retention,
             chosen,
             sealed,

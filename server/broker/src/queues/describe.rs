@@ -31,7 +31,10 @@ const SCHEDULE_TIMEOUT: Duration = Duration::from_secs(1);
 impl Queues {
     /// Lists all queues with their totals and timing, sorted by name.
     #[boxed]
-    pub async fn list_with_timing(&self) -> Result<Vec<(QueueSummary, QueueTiming)>, Error> {
+    pub async fn list_with_timing(
+        &self,
+        sees: &(dyn Fn(&str) -> bool + Sync),
+    ) -> Result<Vec<(QueueSummary, QueueTiming)>, Error> {
         self.cluster.check_caught_up()?;
         let image = self.router.image();
         if image.queues().next().is_none() {
@@ -39,8 +42,9 @@ impl Queues {
         }
         let mut details = self.gather_details(&image, None).await;
         let describe = |queue: &Arc<Queue>| {
-            let partitions = details.remove(&queue.id).unwrap_or_default();
-            (summary(&image, queue, &partitions), partitions.iter().map(|it| it.timing).sum())
+            let mut partitions = details.remove(&queue.id).unwrap_or_default();
+            partitions.retain(|it| sees(&it.view.topic));
+            (summary(&image, queue, &partitions, sees), partitions.iter().map(|it| it.timing).sum())
         };
         Ok(image.queues().map(describe).collect())
     }
@@ -48,20 +52,30 @@ impl Queues {
     /// Describes a queue with those of its partitions whose leader responds.
     #[boxed]
     pub async fn describe(&self, queue: &Queue) -> QueueView {
-        self.describe_with_details(queue).await.0
+        self.describe_with_details(queue, &|_| true).await.0
     }
 
+    /// Describes a queue without the topics that `sees` leaves out, and without their jobs.
     #[boxed]
-    pub async fn describe_with_details(&self, queue: &Queue) -> (QueueView, Vec<PartitionDetails>) {
+    pub async fn describe_with_details(
+        &self,
+        queue: &Queue,
+        sees: &(dyn Fn(&str) -> bool + Sync),
+    ) -> (QueueView, Vec<PartitionDetails>) {
         let image = self.router.image();
-        let details = self
+        let mut details = self
             .gather_details(&image, Some(&queue.name))
             .await
             .remove(&queue.id)
             .unwrap_or_default();
+        details.retain(|it| sees(&it.view.topic));
+        let mut overrides = queue.settings.overrides().clone();
+        if queue.settings.dead_letter_topic.as_ref().is_some_and(|it| !sees(it.as_str())) {
+            overrides.remove(server_core::queue::names::DEAD_LETTER_TOPIC);
+        }
         let view = QueueView {
-            summary: summary(&image, queue, &details),
-            overrides: queue.settings.overrides().clone(),
+            summary: summary(&image, queue, &details, sees),
+            overrides,
             partitions: details.iter().map(|it| it.view.clone()).collect(),
         };
         (view, details)
@@ -230,15 +244,24 @@ impl Serve<GetQueueDetails> for Queues {
     }
 }
 
-fn summary(image: &Image, queue: &Queue, partitions: &[PartitionDetails]) -> QueueSummary {
+fn summary(
+    image: &Image,
+    queue: &Queue,
+    partitions: &[PartitionDetails],
+    sees: &(dyn Fn(&str) -> bool + Sync),
+) -> QueueSummary {
     let topics = queue.topics.keys().filter_map(|id| image.topic_of(*id));
-    let mut topics: Vec<String> = topics.map(|(name, _)| name.to_string()).collect();
+    let visible: Vec<_> = topics.filter(|(name, _)| sees(name.as_str())).collect();
+    let count: usize = visible.iter().map(|(_, topic)| topic.partitions.len()).sum();
+    let unavailable = count.saturating_sub(partitions.len());
+    let mut topics: Vec<String> = visible.iter().map(|(name, _)| name.to_string()).collect();
     topics.sort_unstable();
-    let unavailable = placements(image, queue).count().saturating_sub(partitions.len());
+    let mut config = queue.settings.config();
+    config.dead_letter_topic.take_if(|topic| !sees(topic));
     QueueSummary {
         name: queue.name.clone(),
         topics,
-        config: queue.settings.config(),
+        config,
         counts: partitions.iter().map(|partition| partition.view.counts).sum(),
         unavailable_partitions: unavailable.try_into().unwrap_or(u64::MAX),
     }

@@ -140,7 +140,7 @@ impl Replicas {
         let Some(oldest_count) = creations.filter_map(|it| it.hashed_over).min() else {
             return Ok(());
         };
-        let image = self.router.linearizable_image(deadline).await?;
+        let image = self.router.confirm_image(deadline).await?;
         let count = image.group(target.group).map(|(_, _, topic, _)| topic.partition_count());
         if count == Some(oldest_count) {
             return Ok(());

@@ -103,7 +103,6 @@ pub(super) use oldest::{FindOldest, OLDEST_STARTS_MAX, TimedRecord};
 pub(super) use quiet::{AwaitReadable, SharedFetch};
 pub use request::ReadSource;
 pub use request::{Durability, Fetch, Fetched, Produce, Produced};
-pub(super) use schema_log::GetRevision;
 pub(super) use traffic::TopicTraffic;
 
 use super::copies::Copies;

@@ -5,15 +5,14 @@
 //! must not be stale asks the leader for the end of the log, and waits for the task to get there.
 
 use super::{Fetch, Fetched, GetTail, Replicas};
-use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
+use crate::routing::Target;
 use protocol::PartitionId;
 use protocol::api::{CopyKind, RECOVERY_EPOCH_STEP};
 use protocol::batch::{BatchError, RecordBatch};
 use raft::{GroupId, Member};
-use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
 use server_core::memory::decompression;
-use server_core::metadata::{Image, METADATA_GROUP};
+use server_core::metadata::Image;
 use server_core::partition::{FetchFrom, Freshness};
 use server_core::registry::limits::LOADED_BYTES_MAX;
 use server_core::registry::{Catalog, ROLLBACK_HEADER, TOPIC, topic_name};
@@ -86,42 +85,6 @@ struct LogIdentity {
     recovered_from: Option<Member>,
 }
 
-/// Requests the controller's revision, which covers every acknowledged metadata change.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetRevision;
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Revision(u64);
-
-plain_messages!(GetRevision, Revision);
-
-declare_call!(GetRevision => Revision, 140, Safe);
-
-impl Serve<GetRevision> for Replicas {
-    async fn serve(
-        &self,
-        target: &Target,
-        _: GetRevision,
-        deadline: Instant,
-    ) -> Result<Revision, NotServed> {
-        let metadata = self.router.node().group(METADATA_GROUP).ok_or_else(NotServed::no_leader)?;
-        let confirmed = metadata.linearize(deadline).await;
-        confirmed.map_err(|error| self.router.confirmation_error(target, error))?;
-        Ok(Revision(self.router.image().revision()))
-    }
-}
-
-impl Replicas {
-    /// Waits until this node has applied every metadata change that is committed now.
-    pub(crate) async fn await_current_metadata(&self, deadline: Instant) -> Result<(), Error> {
-        let controller =
-            Target::metadata(self.router.image().brokers().map(|broker| broker.id).collect());
-        let Revision(revision) =
-            self.router.route(self, &controller, GetRevision, deadline).await?;
-        self.await_reconciled(revision, &[], deadline).await
-    }
-}
-
 impl LogIdentity {
     fn of(image: &Image) -> Option<Self> {
         let topic = image.topic(&topic_name()).ok()?;
@@ -148,8 +111,7 @@ impl Replicas {
         let mut image = self.router.image();
         if LogIdentity::of(&image).is_none() {
             // This node may not have learned of the topic yet.
-            self.await_current_metadata(deadline).await?;
-            image = self.router.image();
+            image = self.router.confirm_image(deadline).await?.into_image();
         }
         let Some(log) = LogIdentity::of(&image) else {
             return Ok((Catalog::default(), SchemaLogState::default()));

@@ -4,6 +4,7 @@ use super::normalize::validate_batch;
 use super::{
     AppendBatch, FetchBatches, Fetched, GetStableEnds, GetTail, ReadBatches, Replicas, TrimLog,
 };
+use crate::routing::METADATA_TIMEOUT;
 use crate::routing::{NotServed, Serve, Target, outcome_unknown, stopped_error};
 use protocol::batch::RecordBatch;
 use raft::{Fault, Group, GroupId, Offset};
@@ -142,6 +143,8 @@ impl Serve<TrimLog> for Replicas {
         call: TrimLog,
         deadline: Instant,
     ) -> Result<LogEnds, NotServed> {
+        // The topic may have become compacted, which rules out a trim.
+        self.router.confirm_image(deadline.min(Instant::now() + METADATA_TIMEOUT)).await?;
         let (partition, topic) = self.partition(target)?;
         let error = |error| self.router.read_error(target, error);
         if topic.settings.is_compacted_only() {

@@ -53,7 +53,7 @@ pub(crate) use peers::Peers;
 pub(crate) use permits::Permit;
 pub(crate) use permitted::GetPermit;
 pub(crate) use relay::RELAY_KIND;
-pub(crate) use revision::ConfirmRevision;
+pub(crate) use revision::{ConfirmRevision, ConfirmedImage, GET_REVISION_KIND, METADATA_TIMEOUT};
 pub(crate) use survey::{Reports, Survey, has_majority};
 
 use bytes::Bytes;

@@ -75,7 +75,7 @@ impl Router {
         if is_current {
             return Ok(());
         }
-        Box::pin(self.linearizable_image(deadline)).await.map(drop)
+        self.confirm_image(deadline).await.map(drop)
     }
 }
 

@@ -143,10 +143,9 @@ impl Tiering {
         }
         // Refresh the metadata after the listing, so that it has every listed topic or its
         // deletion.
-        if self.replicas.await_current_metadata(super::leader::deadline()).await.is_err() {
+        let Ok(image) = self.router.confirm_image(super::leader::deadline()).await else {
             return Ok(Vec::new());
-        }
-        let image = self.router.image();
+        };
         if !gone.is_empty() {
             // If this fails, the next sweep repeats it.
             self.change_location(LocationChange::ForgetTopics(gone)).await.ok();

@@ -7,6 +7,7 @@
 
 use super::error::TieringError;
 use super::{Tiering, check_interval};
+use crate::routing::ConfirmedImage;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use raft::{GroupId, Offset, Outcome};
@@ -131,20 +132,23 @@ impl Tiering {
         topic.settings.tier_policy()
     }
 
-    /// Confirms a policy with the controller. With older metadata, a leader could end a tier that
-    /// is wanted, or evict records that the end of the tier then deletes.
-    async fn is_current(&self, partition: &Partition, policy: Option<TierPolicy>) -> bool {
-        let has_caught_up =
-            Box::pin(self.replicas.await_current_metadata(deadline())).await.is_ok();
-        has_caught_up && self.policy_of(partition) == policy
+    /// Returns the current metadata if it has this policy. With older metadata, a leader could end a
+    /// tier that is wanted, or evict records that the end of the tier then deletes.
+    async fn confirm(
+        &self,
+        partition: &Partition,
+        policy: Option<TierPolicy>,
+    ) -> Option<ConfirmedImage> {
+        let image = self.router.confirm_image(deadline()).await.ok()?;
+        let (_, _, topic, _) = image.group(partition.raft_group().id())?;
+        (topic.settings.tier_policy() == policy).then_some(image)
     }
 
     async fn begin(&self, partition: &Partition, policy: TierPolicy) -> Step {
-        if !self.is_current(partition, Some(policy)).await {
+        let Some(image) = self.confirm(partition, Some(policy)).await else {
             return Step::Abandoned(Unconfirmed::Outdated);
-        }
+        };
         let group = partition.raft_group();
-        let image = self.router.image();
         let Some((_, number, topic, _)) = image.group(group.id()) else {
             // The topic was deleted.
             return Step::Abandoned(Unconfirmed::Outdated);
@@ -167,9 +171,9 @@ impl Tiering {
         // Take the snapshot before the confirmation, so that the command fails if the tier changes
         // later.
         let tier = partition.tier().snapshot();
-        if !self.is_current(partition, None).await {
+        let Some(image) = self.confirm(partition, None).await else {
             return Step::Abandoned(Unconfirmed::Outdated);
-        }
+        };
         // The trim below would delete this replica's missing records from the intact replicas.
         if partition.raft_group().missing_records().is_some_and(|it| !it.is_lost_everywhere()) {
             return Step::Idle;
@@ -182,7 +186,7 @@ impl Tiering {
         }
         // The trim comes first, so that no readable offset is ever without its records.
         let is_trimmed = partition.raft_group().watermark().log_start.get() >= below;
-        if !is_trimmed && !trim(partition, below).await {
+        if !is_trimmed && !trim(&image, partition, below).await {
             return Step::Abandoned(Unconfirmed::NotCommitted);
         }
         // Ending the tier is the only way to abandon a lost location, so it does not wait for
@@ -403,10 +407,10 @@ impl Tiering {
         if below <= start {
             return Ok(Step::Idle);
         }
-        if !self.is_current(partition, Some(policy)).await {
-            return Ok(Step::Abandoned(Unconfirmed::Outdated));
-        }
-        Ok(propose(partition, &tier, TierChange::Evict { below }).await)
+        Ok(match self.confirm(partition, Some(policy)).await {
+            Some(image) => propose_eviction(&image, partition, &tier, below).await,
+            None => Step::Abandoned(Unconfirmed::Outdated),
+        })
     }
 }
 
@@ -427,6 +431,15 @@ async fn propose(partition: &Partition, tier: &Tier, change: TierChange) -> Step
     }
 }
 
+async fn propose_eviction(
+    _: &ConfirmedImage,
+    partition: &Partition,
+    tier: &Tier,
+    below: u64,
+) -> Step {
+    propose(partition, tier, TierChange::Evict { below }).await
+}
+
 /// Keeps a failure for the status report. Only the first of consecutive failures is logged.
 fn report(partition: &Partition, result: &StepResult) {
     let name = partition.raft_group().name();
@@ -440,7 +453,7 @@ fn report(partition: &Partition, result: &StepResult) {
     }
 }
 
-async fn trim(partition: &Partition, below: u64) -> bool {
+async fn trim(_: &ConfirmedImage, partition: &Partition, below: u64) -> bool {
     let outcome = partition.raft_group().trim(Offset::new(below), deadline()).await;
     matches!(outcome, Outcome::Appended(_))
 }

@@ -166,10 +166,7 @@ impl Tiering {
     /// Records the newest generation, unless that was done since the start.
     pub(super) async fn note_baseline(&self) {
         let is_needed = self.location.lock().ownership.baseline.is_none();
-        if is_needed
-            && self.has_store()
-            && Box::pin(self.replicas.await_current_metadata(deadline())).await.is_ok()
-        {
+        if is_needed && self.has_store() && self.router.confirm_image(deadline()).await.is_ok() {
             let newest = self.router.image().tier_location().number();
             self.location.lock().ownership.baseline = Some(newest);
         }
@@ -190,7 +187,7 @@ impl Tiering {
         if !before.tier_location().owns(generation) {
             if number < before.tier_location().number() {
                 verdict = Err(TieringError::Outdated);
-            } else if Box::pin(self.replicas.await_current_metadata(deadline())).await.is_ok() {
+            } else if self.router.confirm_image(deadline()).await.is_ok() {
                 let after = self.router.image();
                 // A lower generation is no sign of another cluster, because this cluster may have
                 // advanced during a slow read.
@@ -288,7 +285,7 @@ impl Tiering {
             Err(TieringError::Unreadable { cause: ObjectError::Damaged(_), .. }) => (None, true),
             read => (read.map_err(|error| refusal(ErrorKind::NotReady, &error))?, false),
         };
-        Box::pin(self.replicas.await_current_metadata(deadline())).await?;
+        self.router.confirm_image(deadline()).await?;
         let after = self.router.image();
         let generation = stored.map(|it| it.generation);
         let is_owned = [&before, &after].iter().any(|image| image.tier_location().owns(generation));

@@ -145,7 +145,7 @@ impl Transactions {
     #[boxed]
     pub async fn take_moment(&self) -> Result<Moment, Error> {
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
-        self.await_metadata(deadline).await?;
+        self.router.confirm_image(deadline).await?;
         let before = self.router.image();
         let rounds = self.mirror_rounds(&before, deadline).await?;
         let targets: Vec<Target> =
@@ -165,7 +165,7 @@ impl Transactions {
         let resumed = join_all(targets.iter().map(resume).collect::<Vec<_>>()).await;
         let moment = read?;
         let resumed: Result<Vec<_>, _> = resumed.into_iter().collect();
-        self.await_metadata(deadline).await?;
+        self.router.confirm_image(deadline).await?;
         let after = self.router.image();
         if paused? != resumed? || after.coordinators().count() != targets.len() {
             let message = "transactions committed while the moment was taken";
@@ -175,17 +175,10 @@ impl Transactions {
         check_copies(&after, &moment, [&rounds, &later]).map(|()| moment)
     }
 
-    async fn await_metadata(&self, deadline: Instant) -> Result<(), Error> {
-        let current = self.replicas.await_current_metadata(deadline).await;
-        current.map(drop).map_err(|_unconfirmed| {
-            Error::new(ErrorKind::NotReady, "the controller has not confirmed this node's metadata")
-        })
-    }
-
     async fn read_moment(&self, deadline: Instant) -> Result<Moment, Error> {
         let taken_at_ms = self.cluster.now_ms();
         // A transaction may have written to a topic that this node does not know yet.
-        self.await_metadata(deadline).await?;
+        self.router.confirm_image(deadline).await?;
         let image = self.router.image();
         // Read the group offsets before the partition ends, so that no offset is beyond the end of
         // its partition.

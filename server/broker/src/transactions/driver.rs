@@ -10,6 +10,7 @@
 use super::Transactions;
 use super::calls::EndParticipant;
 use super::coordinator::{Coordinator, Leadership};
+use crate::routing::METADATA_TIMEOUT;
 use crate::routing::{NotServed, Serve, Target};
 use futures::StreamExt;
 use futures::future::join_all;
@@ -206,7 +207,11 @@ impl Transactions {
         loop {
             changes.borrow_and_update();
             let expiration = settings.borrow_and_update().transactional_id_expiration;
-            let actions = self.due_actions(coordinator, term, expiration);
+            let mut actions = self.due_actions(coordinator, term, expiration);
+            let is_expiry = |action: &Action| matches!(action, Action::Expire { .. });
+            if actions.iter().any(is_expiry) && !self.is_expiration_current(expiration).await {
+                actions.retain(|action| !is_expiry(action));
+            }
             self.propose_all(&target, actions).await;
 
             let (_, active) = coordinator.state.with(CoordinatorState::counts);
@@ -224,6 +229,11 @@ impl Transactions {
             }
             sleep_until(next_tick).await;
         }
+    }
+
+    async fn is_expiration_current(&self, expiration: Duration) -> bool {
+        let image = self.router.confirm_image(Instant::now() + METADATA_TIMEOUT).await;
+        image.is_ok_and(|it| self.cluster.config_of(&it).transactional_id_expiration == expiration)
     }
 
     /// Proposes the commands concurrently. One that fails is due again in a later tick.

@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 use uuid::Uuid;
 
 /// The maximum number of orphaned offsets in one command.
-const ORPHANS_MAX: usize = 1000;
+pub const ORPHANS_MAX: usize = 1000;
 
 /// The unreplicated state of the coordinator's leader during one term.
 #[derive(Debug, Default)]

@@ -65,7 +65,7 @@ pub use command::{Command, Orphan};
 pub use deliveries::{Advance, Denied, PollStart, Received, Unsettled};
 pub use group::{Group, GroupState, HeartbeatOutcome};
 pub use groups::Groups;
-pub use leadership::{Leadership, MemberReader};
+pub use leadership::{Leadership, MemberReader, ORPHANS_MAX};
 pub use machine::{CoordinatorMachine, GroupsReader, TransactionsReader};
 pub use member::{Delivery, Member, MemberAssignment, MemberSpec};
 pub use name::{GroupName, InstanceId, MemberId};

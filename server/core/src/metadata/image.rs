@@ -23,6 +23,8 @@
 //! - From feature level 7 on, the number of a topic's key homes never changes.
 //! - From feature level 7 on, a deletion of `_schemas` is never forgotten.
 //! - A single replica is recorded as chosen only from feature level 8 on, for an existing topic.
+//! - From feature level 9 on, a deleted topic's name is reserved until it is released, and no topic
+//!   has a reserved name.
 //! - The running totals equal those that are computed from the rest of the image.
 //! - The coordinators are created by a single command, and their number never changes afterwards.
 //!
@@ -38,11 +40,13 @@ mod old_formats;
 mod queues;
 mod racks;
 mod recovery;
+mod reserved_names;
 mod single_replicas;
 mod totals;
 
 pub use moves::Move;
 pub use recovery::Recreation;
+pub use reserved_names::{NameRelease, Reservation};
 pub(super) use single_replicas::CHOICE_VERSION;
 pub use single_replicas::SingleReplicaChoice;
 pub(super) use totals::{empty_topic_bytes, replica_list_bytes, string_bytes};
@@ -171,6 +175,9 @@ pub struct Image {
     /// The topics whose single replica was chosen. [`Image::encode`] writes them separately.
     #[serde(skip)]
     pub(super) single_replica_topics: PersistentSet<Uuid>,
+    /// The names of deleted topics that cannot be used yet. [`Image::encode`] writes them separately.
+    #[serde(skip)]
+    reserved_names: PersistentMap<TopicName, Reservation>,
     /// The owner of each Raft group, derived from `topics` and `coordinators`.
     #[serde(skip)]
     pub(super) groups: PersistentMap<GroupId, RaftGroupOwner>,
@@ -213,6 +220,7 @@ impl Default for Image {
             has_deleted_registry: false,
             forks: Vec::new(),
             single_replica_topics: PersistentSet::default(),
+            reserved_names: PersistentMap::default(),
             groups: PersistentMap::default(),
             names: PersistentMap::default(),
             totals: Totals::default(),
@@ -468,6 +476,9 @@ impl Image {
             let choice: SingleReplicaChoice = storage::codec::decode(entry)?;
             choice.command.as_ref().map(check).transpose()?;
             return Ok(self.apply_choice(choice));
+        }
+        if storage::codec::version_of(entry) == reserved_names::RELEASE_VERSION {
+            return Ok(Ok(self.release_names(storage::codec::decode(entry)?)));
         }
         let command = storage::codec::decode(entry)?;
         check(&command)?;
@@ -727,6 +738,7 @@ impl Image {
         placement: Vec<Vec<NodeId>>,
         settings: BTreeMap<String, String>,
     ) -> Result<bool, Refusal> {
+        self.check_not_reserved(name).map_err(Refusal::Rejected)?;
         if self.topics.contains_key(name) {
             let error = Error::new(ErrorKind::TopicExists, format!("topic {name} exists"));
             return Err(Refusal::Rejected(error));
@@ -798,6 +810,7 @@ impl Image {
             let message = format!("topic {name} was recreated in the meantime");
             return Err(Refusal::Rejected(Error::new(ErrorKind::UnknownTopic, message)));
         }
+        self.reserve_name(name, &topic);
         self.totals.placed_bytes -= empty_topic_bytes(name, &topic.settings);
         for placement in &topic.partitions {
             self.totals.remove(placement);

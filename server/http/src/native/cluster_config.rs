@@ -38,7 +38,7 @@ pub(super) async fn show(State(state): State<HttpState>) -> Json<Settings> {
 pub(super) async fn alter(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
-    QueryParams(query): QueryParams<GuardParams>,
+    query: GuardParams,
     JsonBody(changes): JsonBody<BTreeMap<String, Option<SettingText>>>,
 ) -> Result<Json<Guarded<Settings>>, Error> {
     let changes = settings_as_strings(changes);

@@ -56,7 +56,7 @@ pub(super) async fn alter(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     TopicPath(topic): TopicPath,
-    QueryParams(query): QueryParams<GuardParams>,
+    query: GuardParams,
     JsonBody(changes): JsonBody<BTreeMap<String, Option<SettingText>>>,
 ) -> Result<Json<Guarded<Settings>>, Error> {
     let changes = settings_as_strings(changes);

@@ -2,16 +2,18 @@
 
 use crate::auth::RequestPrincipal;
 use crate::derives::{IntoParams, ToSchema};
+use crate::extract::QueryParams;
 use crate::response::as_body_error;
 use crate::state::HttpState;
 use axum::Json;
+use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use protocol::api::{Impact, JobsAtRisk};
 use serde::{Deserialize, Serialize};
 use server_broker::{Consent, GuardedChange};
 use server_core::error::{Error, ErrorKind};
-use server_core::security::ResourceKind;
 
 /// The query parameters of a change that can destroy data.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -29,6 +31,18 @@ pub(super) struct GuardParams {
     /// Request timeout in milliseconds, at most 120000. Defaults to 30000.
     #[param(minimum = 0, maximum = 120_000)]
     pub(super) timeout_ms: Option<u64>,
+}
+
+/// Extracts the parameters once this node's metadata is current, so that the handler validates and
+/// builds its changes from that.
+impl FromRequestParts<HttpState> for GuardParams {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, state: &HttpState) -> Result<Self, Error> {
+        let QueryParams(params) = QueryParams::<Self>::from_request_parts(parts, state).await?;
+        state.broker.guard().confirm_metadata().await?;
+        Ok(params)
+    }
 }
 
 /// The guard's fields in a response.
@@ -84,12 +98,13 @@ impl GuardParams {
     ) -> Result<Report, Error> {
         let consent = self.consent()?;
         let guard = state.broker.guard();
-        let sees = |name: &str| principal.sees(ResourceKind::Group, name);
+        let permissions = principal.permissions();
         if self.is_dry_run() {
-            let impact = guard.preview(changes, &sees).await.map_err(as_body_error)?;
+            let impact = guard.preview(changes, permissions).await.map_err(as_body_error)?;
             return Ok(Report { impact: Some(impact), ..Report::default() });
         }
-        let scheduled_lost = guard.admit(changes, consent, &sees).await.map_err(as_body_error)?;
+        let scheduled_lost =
+            guard.admit(changes, consent, permissions).await.map_err(as_body_error)?;
         Ok(Report { impact: None, scheduled_lost })
     }
 

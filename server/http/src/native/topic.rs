@@ -126,7 +126,7 @@ pub(super) async fn alter(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     TopicPath(name): TopicPath,
-    QueryParams(query): QueryParams<GuardParams>,
+    query: GuardParams,
     JsonBody(change): JsonBody<TopicChange>,
 ) -> Result<Json<Guarded<TopicSummary>>, Error> {
     let deadline = state.deadline(query.timeout_ms)?;
@@ -182,7 +182,7 @@ pub(super) async fn delete(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     TopicPath(name): TopicPath,
-    QueryParams(query): QueryParams<GuardParams>,
+    query: GuardParams,
 ) -> Result<Response, Error> {
     let deadline = state.deadline(query.timeout_ms)?;
     let deletion = state.broker.access().delete_topic(principal.requester(), &name, deadline);

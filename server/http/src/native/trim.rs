@@ -61,7 +61,7 @@ pub(super) async fn trim(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     PartitionPath(topic, partition): PartitionPath,
-    QueryParams(query): QueryParams<GuardParams>,
+    query: GuardParams,
     JsonBody(Trim { offset, topic_id }): JsonBody<Trim>,
 ) -> Result<Json<Guarded<Ends>>, Error> {
     let deadline = state.deadline(query.timeout_ms)?;

@@ -248,6 +248,12 @@ fn group_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, To
     cluster.check_caught_up().map_err(|error| admin_error(&error))?;
     let image = cluster.metadata();
     for (view, setting) in queue_settings(&image, name).into_iter().zip(QUEUE_SETTINGS) {
+        let is_topic = matches!(setting.kind, SettingType::Topic) && !view.value.is_empty();
+        if is_topic && !client.may_describe(ResourceKind::Topic, &view.value) {
+            let hidden = read_only_setting(&view.name, None, STRING, SOURCE_GROUP);
+            rows.push(ResourceResult { is_sensitive: true, read_only: false, ..hidden });
+            continue;
+        }
         let config_type = match setting.kind {
             SettingType::Number(_) => INTEGER,
             SettingType::Boolean => BOOLEAN,

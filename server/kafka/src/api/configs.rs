@@ -37,7 +37,7 @@ pub(crate) async fn alter(
         let result = async {
             check_unique_resource(&duplicates, resource_type, &resource_name)?;
             check_unique_settings(configs.iter().map(|config| &config.name))?;
-            let current = current_settings(client, resource_type, &resource_name)?;
+            let current = current_settings(client, resource_type, &resource_name).await?;
             let mut changes: BTreeMap<String, Option<String>> =
                 configs.into_iter().map(|config| (config.name, config.value)).collect();
             let omitted: Vec<String> = current
@@ -88,7 +88,7 @@ pub(crate) async fn alter_incrementally(
         let result = async {
             check_unique_resource(&duplicates, resource_type, &resource_name)?;
             check_unique_settings(configs.iter().map(|config| &config.name))?;
-            let current = current_settings(client, resource_type, &resource_name)?;
+            let current = current_settings(client, resource_type, &resource_name).await?;
             let mut changes = BTreeMap::new();
             for config in configs {
                 let value = value_after_change(&current, &config)?;
@@ -141,11 +141,13 @@ fn check_unique_settings<'a>(
 }
 
 /// Returns the current settings of a resource, or an error if the client cannot change them.
-fn current_settings(
+async fn current_settings(
     client: &Client,
     kind: i8,
     name: &str,
 ) -> Result<Vec<DeclaredSetting>, TopicRequestError> {
+    // The changes are computed from these settings, so old ones would undo a recent change.
+    client.broker().guard().confirm_metadata().await.map_err(|error| admin_error(&error))?;
     if kind == GROUP {
         let views = group_configs::alterable_settings(client, name)?;
         return Ok(views.into_iter().map(DeclaredSetting::from).collect());

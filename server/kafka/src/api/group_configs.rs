@@ -61,6 +61,7 @@ pub(super) async fn alter(
         let message = "the settings of consumer groups are read-only";
         return Err((ErrorCode::INVALID_CONFIG, message.to_owned()));
     }
+    client.broker().guard().confirm_metadata().await.map_err(|error| admin_error(&error))?;
     let image = client.broker().cluster().metadata();
     if !image.has_queue(name) && changes.values().all(Option::is_none) {
         return Ok(());

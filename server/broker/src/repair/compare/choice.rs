@@ -6,9 +6,10 @@
 
 use super::calls::{Condemned, RepairFrom};
 use super::session::all_members;
-use crate::cluster::{Change, MEASURE_TIMEOUT, METADATA_TIMEOUT, MoveRequest, difference_view};
+use crate::cluster::{Change, MEASURE_TIMEOUT, MoveRequest, difference_view};
 use crate::repair::Repairs;
 use crate::repair::rebuild::plan_rebuild;
+use crate::routing::METADATA_TIMEOUT;
 use crate::routing::{NotServed, Serve, Target};
 use protocol::api::{ReplicaDifference, ReplicaRepair};
 use raft::{Difference, Group, GroupId, Member, NodeId};
@@ -111,7 +112,7 @@ impl Repairs {
         condemned: &BTreeSet<Member>,
     ) -> Result<(), RepairObstacle> {
         // Stale metadata may list other voters, and so hide a replica that cannot be replaced.
-        let image = self.cluster.current_image(Instant::now() + METADATA_TIMEOUT).await?;
+        let image = self.router.confirm_image(Instant::now() + METADATA_TIMEOUT).await?;
         let voters = image.target_members(group).unwrap_or_default().voters;
         let reports = self.cluster.gather_status(&image, None).await;
         if !voters.contains(&source) {

@@ -9,6 +9,7 @@ pub(crate) use metadata::open_metadata;
 
 use super::plan::{Answer, Awaited, Cut, Facts, Step};
 use super::{Repairs, on_disk};
+use crate::routing::METADATA_TIMEOUT;
 use attempt::Attempt;
 use raft::{GroupId, NodeId};
 use server_core::compaction::Progress;
@@ -215,8 +216,11 @@ impl Repairs {
             let is_tiered = image.group(group).map(|(_, _, topic, _)| topic.settings.is_tiered());
             (self.peers(image, group), is_tiered)
         };
-        let is_same = |current: Arc<Image>| sources_in(&current) == sources_in(searched);
-        group == METADATA_GROUP || self.cluster.confirmed_image().await.is_some_and(is_same)
+        if group == METADATA_GROUP {
+            return true;
+        }
+        let current = self.router.confirm_image(Instant::now() + METADATA_TIMEOUT).await;
+        current.is_ok_and(|current| sources_in(&current) == sources_in(searched))
     }
 
     /// Waits until a healed replica runs again, and returns its group.

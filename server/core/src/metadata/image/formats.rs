@@ -4,13 +4,14 @@
 //! later format is written only if the image has the state that it adds. Replicas compare the
 //! hashes of their checkpoints, so this choice can change only with a feature level.
 
-use super::{Image, PersistentMap, PersistentSet, old_formats};
+use super::{Image, PersistentMap, PersistentSet, Reservation, old_formats};
 use crate::metadata::apply_limits::REPAIRED_BOUND_MAX;
 use crate::metadata::fork::Fork;
 use crate::metadata::origin::Origins;
 use crate::metadata::queue::Queue;
 use crate::metadata::tier_location::TierLocation;
 use crate::security::UserName;
+use protocol::TopicName;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -91,6 +92,7 @@ enum Section {
     DeletedRegistry,
     Forks(Vec<Fork>),
     SingleReplicaTopics(PersistentSet<Uuid>),
+    ReservedNames(PersistentMap<TopicName, Reservation>),
 }
 
 impl From<ImageFormatV12<'_>> for Image {
@@ -102,6 +104,7 @@ impl From<ImageFormatV12<'_>> for Image {
                 Section::DeletedRegistry => image.has_deleted_registry = true,
                 Section::Forks(forks) => image.forks = forks,
                 Section::SingleReplicaTopics(topics) => image.single_replica_topics = topics,
+                Section::ReservedNames(names) => image.reserved_names = names,
             }
         }
         image
@@ -133,6 +136,9 @@ pub(super) fn encode_image(image: &Image) -> Vec<u8> {
     }
     if !image.single_replica_topics.is_empty() {
         sections.push(Section::SingleReplicaTopics(image.single_replica_topics.clone()));
+    }
+    if !image.reserved_names.is_empty() {
+        sections.push(Section::ReservedNames(image.reserved_names.clone()));
     }
     if !sections.is_empty() {
         let eleventh = ImageFormatV11 { tenth, tier_location };

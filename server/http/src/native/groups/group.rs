@@ -110,7 +110,7 @@ pub(super) async fn delete(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     GroupPath(group): GroupPath,
-    QueryParams(query): QueryParams<GuardParams>,
+    query: GuardParams,
 ) -> Result<Response, Error> {
     let groups = state.broker.groups();
     check_no_members(groups.members_with_hosts(&group).await?.len())?;

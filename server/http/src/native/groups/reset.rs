@@ -120,7 +120,7 @@ pub(super) async fn reset(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     GroupPath(group): GroupPath,
-    QueryParams(mut query): QueryParams<GuardParams>,
+    mut query: GuardParams,
     JsonBody(Reset { to, topics, partitions, dry_run }): JsonBody<Reset>,
 ) -> Result<Json<Guarded<ResetDone>>, Error> {
     let dry_run = dry_run || query.is_dry_run();

@@ -56,13 +56,13 @@ pub(super) async fn count(
     TopicPath(topic): TopicPath,
     JsonBody(planned): JsonBody<PlannedRemoval>,
 ) -> Result<Json<JobsAtRisk>, Error> {
-    let sees = |name: &str| principal.sees(ResourceKind::Group, name);
     let change = match planned {
         PlannedRemoval { config: Some(changes), before: None, queue: None } => {
             GuardedChange::Settings(topic, settings_as_strings(changes))
         }
         PlannedRemoval { config: None, before: Some(offsets), queue } => {
-            if let Some(name) = queue.as_ref().filter(|it| !sees(it)) {
+            if let Some(name) = queue.as_ref().filter(|it| !principal.sees(ResourceKind::Group, it))
+            {
                 return Err(Error::new(
                     ErrorKind::UnknownQueue,
                     format!("no queue named {name:?}"),
@@ -82,6 +82,6 @@ pub(super) async fn count(
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
     };
-    let count = state.broker.guard().admit(&[change], Consent::All, &sees).await;
+    let count = state.broker.guard().admit(&[change], Consent::All, principal.permissions()).await;
     count.map(Json).map_err(as_body_error)
 }

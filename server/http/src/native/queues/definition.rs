@@ -168,7 +168,7 @@ pub(super) async fn declare(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     QueuePath(name): QueuePath,
-    QueryParams(query): QueryParams<GuardParams>,
+    query: GuardParams,
     JsonBody(definition): JsonBody<QueueDefinition>,
 ) -> Result<(StatusCode, Json<Guarded<QueueView>>), Error> {
     if definition.topics.is_none() {
@@ -212,7 +212,7 @@ pub(super) async fn alter(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     QueuePath(name): QueuePath,
-    QueryParams(query): QueryParams<GuardParams>,
+    query: GuardParams,
     JsonBody(definition): JsonBody<QueueDefinition>,
 ) -> Result<Json<Guarded<QueueView>>, Error> {
     if definition.create_only == Some(true) {

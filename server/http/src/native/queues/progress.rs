@@ -70,7 +70,7 @@ pub(super) async fn status(
 ) -> Result<Json<ProgressStatuses>, Error> {
     let queues = state.broker.queues();
     let queue = queues.get(name.as_str())?;
-    let (_, details) = queues.describe_with_details(&queue).await;
+    let (_, details) = principal.describe_queue_with_details(&state, &queue).await;
     let statuses = details.into_iter().map(|it| it.progress);
     Ok(Json(ProgressStatuses {
         partitions: statuses.filter(|it| principal.sees(ResourceKind::Topic, &it.topic)).collect(),

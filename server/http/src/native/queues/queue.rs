@@ -66,9 +66,10 @@ impl QueueDescription {
         let (view, details) = principal.describe_queue_with_details(state, queue).await;
         let held_back = HeldBack::of_topics(state, principal, &view.summary.topics).await;
         let mut next_due = state.broker.queues().next_due_times(Some(&queue.name)).await;
+        let is_visible = principal.sees_topics_of(&state.broker.cluster().metadata(), queue);
         Self {
             view,
-            next_due_at: next_due.remove(&queue.name),
+            next_due_at: next_due.remove(&queue.name).filter(|_| is_visible),
             timing: details.iter().map(|it| it.timing).sum(),
             delay_ms: queue.settings.delay_ms,
             held_back,
@@ -90,13 +91,15 @@ pub(super) async fn list(
     }
     let image = state.broker.cluster().metadata();
     let mut queues = Vec::new();
-    let listed = state.broker.queues().list_with_timing().await?;
+    let sees = |topic: &str| principal.sees(ResourceKind::Topic, topic);
+    let listed = state.broker.queues().list_with_timing(&sees).await?;
     let mut next_due = state.broker.queues().next_due_times(None).await;
-    for (mut summary, timing) in listed {
+    for (summary, timing) in listed {
         if principal.sees(ResourceKind::Group, &summary.name) {
-            summary.topics.retain(|topic| principal.sees(ResourceKind::Topic, topic));
-            let delay_ms = image.queue(&summary.name).map_or(0, |queue| queue.settings.delay_ms);
-            let next_due_at = next_due.remove(&summary.name);
+            let Ok(queue) = image.queue(&summary.name) else { continue };
+            let delay_ms = queue.settings.delay_ms;
+            let is_visible = principal.sees_topics_of(&image, queue);
+            let next_due_at = next_due.remove(&summary.name).filter(|_| is_visible);
             queues.push(QueueEntry { summary, timing, next_due_at, delay_ms });
         }
     }
@@ -131,7 +134,7 @@ pub(super) async fn delete(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     QueuePath(name): QueuePath,
-    QueryParams(query): QueryParams<GuardParams>,
+    query: GuardParams,
 ) -> Result<Response, Error> {
     let deletion = state.broker.queues().delete(&name, state.deadline(query.timeout_ms)?);
     query.delete(&state, &principal, GuardedChange::DeleteQueue(name.clone()), deletion).await

@@ -179,7 +179,7 @@ pub(super) async fn reset(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
     QueuePath(name): QueuePath,
-    QueryParams(query): QueryParams<GuardParams>,
+    query: GuardParams,
     JsonBody(request): JsonBody<QueueReset>,
 ) -> Result<Json<Guarded<QueueDescription>>, Error> {
     let mut queue = principal.readable_queue(&state, name.as_str())?;

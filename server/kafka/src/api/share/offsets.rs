@@ -192,6 +192,7 @@ async fn try_delete(
 
 async fn apply(client: &Client, name: &GroupName, mut edit: QueueEdit) -> Result<(), ShareError> {
     let queues = client.broker().queues();
+    client.broker().guard().confirm_metadata().await.map_err(coordinator_error)?;
     if client.broker().cluster().metadata().has_queue(name.as_str()) {
         let starts = queues.fix_resets(&mut edit).await.map_err(coordinator_error)?;
         let changes = [
