@@ -30,3 +30,5 @@ pub const RESERVED_NAMES_LEVEL: u32 = 9;
 
 /// The request that validates the growth of a topic on the controller.
 pub const GROWTH_CHECK_LEVEL: u32 = 9;
+/// Nodes store generations, by which they detect a directory that is an older copy.
+pub const GENERATIONS_LEVEL: u32 = 9;

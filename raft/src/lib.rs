@@ -35,6 +35,7 @@ mod pacer;
 pub mod peer_log;
 mod prompt_commits;
 mod role;
+mod standing;
 mod throttle;
 mod timing;
 pub mod transport;
@@ -62,6 +63,7 @@ pub use offline::{LastVote, read_membership, read_vote, stored_vote, take_over};
 pub use offline::{checkpoint_position, start_from};
 pub use peer_log::PeerLog;
 pub use role::Role;
+pub use standing::{Flaw, Standing, Successor};
 pub use storage::{
     EntryKind, Fault, FlushPolicy, GroupId, Header, Index, Offset, Position, Roll, Term,
 };

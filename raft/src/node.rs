@@ -3,6 +3,7 @@
 
 use crate::adapter::codec::RpcKind;
 use crate::adapter::differences::Differences;
+use crate::adapter::generations::Generations;
 use crate::adapter::handle::RaftHandle;
 use crate::adapter::log_store::{CATCH_UP_READS_MAX, LogStore, blocking};
 use crate::adapter::machine::{Raft, StateMachine};
@@ -128,6 +129,7 @@ const UNPOISONED: &str = "no one panics while holding the list of groups";
 /// The open groups. Routes each peer request to a group or to the upper layer.
 struct GroupRegistry {
     groups: RwLock<BTreeMap<GroupId, Group>>,
+    generations: Arc<Generations>,
     /// Groups that could not be opened.
     open_failures: Mutex<BTreeMap<GroupId, (String, Option<Fault>)>>,
     /// Per-group locks that serialize opening and removal. A lock is freed when no task uses it.
@@ -208,6 +210,9 @@ impl Handler for GroupRegistry {
                 }
                 return Ok(Vec::new());
             }
+            if request.kind == RpcKind::GENERATION {
+                return self.generations.receive(request.from, &request.body);
+            }
             if request.kind == RpcKind::GAP_REPORT {
                 return receive_gap_report(self.group(request.group), request.from, &request.body);
             }
@@ -258,6 +263,7 @@ impl Node {
         let registry = Arc::new(GroupRegistry {
             store: Arc::downgrade(&store),
             groups: RwLock::default(),
+            generations: Arc::default(),
             open_failures: Mutex::default(),
             lifecycle_locks: Mutex::default(),
             upper_layer,
@@ -389,6 +395,7 @@ impl Node {
         if planted!(NewcomerFounds) && initial_members.is_empty() {
             initial_members.push(member);
         }
+        let generations = Arc::clone(&registry.generations);
         let bootstraps = spec.voters_are_common && initial_members.contains(&member);
         let (replica, machine, lost_entries, doubt, is_new) = blocking(move || {
             let log = store.named_log(id, &name)?;
@@ -399,7 +406,7 @@ impl Node {
             log.set_roll(roll);
             crate::vote_check::check_vote(&log)?;
             let is_new = bootstraps && bootstrap(&log, &initial_members)?;
-            let replica = Arc::new(Replica::load(log)?);
+            let replica = Arc::new(Replica::load(log, generations.watch())?);
             replica.differences.send_replace(Differences::load(&store, id)?);
             // Check for lost entries before openraft overwrites the recorded commit position.
             let lost_entries = LostEntries::detect(&replica.log)?;
@@ -416,6 +423,7 @@ impl Node {
         let closing = self.inner.closing.child_token();
         let network = Network {
             transport: transport.clone(),
+            generations: Arc::clone(&registry.generations),
             replica: Arc::clone(&replica),
             timing: options.timing,
             rate_limiters: Arc::clone(&self.inner.rate_limiters),
@@ -437,7 +445,7 @@ impl Node {
         let raft = RaftHandle::new(raft);
         let group = self.new_group(&spec, raft, replica, lost_entries, is_new, closing);
         registry.groups.write().expect(UNPOISONED).insert(id, group.clone());
-        let resolving = doubt.map(|last| doubt::resolve(group.clone(), last).boxed());
+        let resolving = doubt::resolve_continually(group.clone(), doubt).boxed();
         let supervisor = supervise(Arc::clone(&group.inner), spec.voters, is_new, resolving);
         task.start(Arc::clone(&self.inner.counters), tasks.track_future(supervisor));
         Ok(group)
@@ -491,6 +499,7 @@ impl Node {
             timing: options.timing,
             log: replica.log.clone(),
             transport: self.inner.transport.clone(),
+            generations: Arc::clone(&self.inner.registry.generations),
             raft,
             replica,
             role,
@@ -514,6 +523,33 @@ impl Node {
             tasks: tasks.clone(),
             closing,
         })
+    }
+
+    /// Makes this node ask each peer whether its directory is an older copy, before they take part
+    /// in an election together. It blocks, and must precede the opening of any group.
+    pub fn load_generations(&self) -> io::Result<()> {
+        self.inner.registry.generations.load(&self.inner.store)
+    }
+
+    /// Lets `peers` remember the current state of the directory, and waits until that is due again.
+    pub fn advance_generations(&self, peers: Vec<NodeId>) -> BoxFuture<'_, ()> {
+        let Inner { registry, transport, store, .. } = &*self.inner;
+        async move { registry.generations.advance(transport, store, &peers).await }.boxed()
+    }
+
+    /// Returns whether the directory is an older copy, so that each log opens with a doubt.
+    pub fn is_stale(&self) -> bool {
+        self.inner.registry.generations.is_stale()
+    }
+
+    /// Ends that state unless a log is still in doubt. The caller has opened all of them.
+    pub fn end_staleness(&self) {
+        let registry = &self.inner.registry;
+        let groups = self.groups();
+        let has_closed_log = !registry.open_failures.lock().expect(UNPOISONED).is_empty();
+        registry.generations.end_staleness_if(|| {
+            !has_closed_log && groups.iter().all(|it| it.inner.replica.unreached_floor().is_none())
+        });
     }
 
     /// Returns the group `id` if it is open on this node.

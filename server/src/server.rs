@@ -24,7 +24,7 @@ use raft::transport::Endpoint;
 use raft::{ClusterSecret, NodeId, Timing};
 use server_broker::{
     AccessOptions, Broker, BrokerLimits, BrokerOptions, LoginPolicy, NodeFingerprint,
-    connections_max,
+    connections_max, release_unused_directory,
 };
 use server_core::config::{Config, Engine, KafkaListener, LiveConfig};
 use server_core::memory::MemoryBudgets;
@@ -161,6 +161,7 @@ impl Server {
         if let Some(path) = &config.audit_file {
             server_broker::check_audit_file(path)?;
         }
+        release_unused_directory(&store, NodeId(config.node_id))?;
         if Identity::read(store.state())?.is_none() {
             check_implicit_bootstrap(&config)?;
         }

@@ -573,7 +573,7 @@ mod tests {
 
     /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`,
     /// they are detected by the simulation, a test of `raft`, and integration tests.
-    const DETECTED_ELSEWHERE: [Bug; 54] = [
+    const DETECTED_ELSEWHERE: [Bug; 55] = [
         Bug::AbortEndsAtStandIn,
         Bug::HeadersUnverified,
         Bug::CompactionUndone,

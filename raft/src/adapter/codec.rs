@@ -53,18 +53,19 @@ pub(crate) enum RpcKind {
 }
 
 impl RpcKind {
-    /// The `kind` byte of the only request addressed to a node rather than a group: see
+    /// The `kind` byte of a request addressed to a node rather than a group: see
     /// [`crate::liveness::claims`].
     pub(crate) const CLAIMS: u8 = 6;
     /// The `kind` byte of a follower's subscription, which has no body: see
     /// [`crate::prompt_commits`].
     pub(crate) const PROMPT_COMMITS: u8 = 7;
-    /// The `kind` byte of an incomplete follower's report: see [`crate::adapter::gap`]. Nodes
-    /// before version 0.6 reject it as unknown.
+    /// The `kind` byte of an incomplete follower's report: see [`crate::adapter::gap`].
     pub(crate) const GAP_REPORT: u8 = 9;
-    /// The `kind` byte of a damaged replica's request: see [`crate::peer_log`]. Nodes before
-    /// version 0.6 reject it as unknown.
+    /// The `kind` byte of a damaged replica's request: see [`crate::peer_log`].
     pub(crate) const HEAL: u8 = 11;
+    /// The `kind` byte of an announcement: see [`crate::adapter::generations`]. Version 0.7 rejects it as
+    /// unknown.
+    pub(crate) const GENERATION: u8 = 12;
 
     pub(crate) fn byte(self) -> u8 {
         match self {

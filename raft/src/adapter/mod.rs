@@ -30,6 +30,7 @@ pub(crate) mod config;
 pub(crate) mod differences;
 pub(crate) mod full_followers;
 pub(crate) mod gap;
+pub(crate) mod generations;
 pub(crate) mod handle;
 #[cfg(test)]
 mod handle_tests;

@@ -11,6 +11,7 @@ use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::codec::{self, RpcKind};
 use crate::adapter::config::{Types, Vote, position};
 use crate::adapter::gap::may_close_gap;
+use crate::adapter::generations::Generations;
 use crate::adapter::holes::until_hole;
 use crate::adapter::log_store::blocking;
 use crate::adapter::messages::{
@@ -68,6 +69,7 @@ const MARKER_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) transport: Transport,
+    pub(crate) generations: Arc<Generations>,
     pub(crate) replica: Arc<Replica>,
     pub(crate) timing: Timing,
     pub(crate) rate_limiters: Arc<CatchUpRateLimiters>,
@@ -386,6 +388,25 @@ impl PeerClient {
         let body = vec![storage::codec::encode(request).into()];
         self.call(ConnectionClass::Control, kind, body, self.network.timing.election_min).await
     }
+
+    async fn request_vote(
+        &self,
+        kind: RpcKind,
+        request: &VoteRequest<Types>,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let Network { transport, generations, replica, .. } = &self.network;
+        // A candidate counts its own vote, which this peer may be about to disqualify.
+        if !generations.consult(transport, self.target.node).await {
+            return Err(Unreachable::from_string(
+                "the peer has not said which generation it remembers",
+            )
+            .into());
+        }
+        if !replica.election_standing().campaigns() {
+            return Err(Unreachable::from_string("this log may lack committed entries").into());
+        }
+        self.call_control::<VoteReply>(kind, &VoteMessage::new(request)).await.map(Into::into)
+    }
 }
 
 impl RaftNetworkV2<Types> for PeerClient {
@@ -432,8 +453,7 @@ impl RaftNetworkV2<Types> for PeerClient {
         request: VoteRequest<Types>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let message = VoteMessage::new(&request);
-        self.call_control::<VoteReply>(RpcKind::Vote, &message).await.map(Into::into)
+        self.request_vote(RpcKind::Vote, &request).await
     }
 
     async fn pre_vote(
@@ -441,8 +461,7 @@ impl RaftNetworkV2<Types> for PeerClient {
         request: VoteRequest<Types>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let message = VoteMessage::new(&request);
-        self.call_control::<VoteReply>(RpcKind::PreVote, &message).await.map(Into::into)
+        self.request_vote(RpcKind::PreVote, &request).await
     }
 
     async fn full_snapshot(

@@ -9,6 +9,7 @@ use crate::adapter::pipeline::Window;
 use crate::adapter::promotion::Promotions;
 use crate::followers::{FollowerObserver, Followers};
 use crate::prompt_commits::PromptCommits;
+use crate::standing::{Flaw, Standing, UNKNOWN_END};
 use crate::{Machine, Member, NodeId, Watermark};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -72,6 +73,10 @@ pub(crate) struct Replica {
     /// A further floor, while a [doubt](crate::doubt) about the end of the log lasts, and the
     /// voters that have not reported.
     doubt: Mutex<(Option<Position>, Vec<NodeId>)>,
+    /// The number of times that the directory was found to be [stale](crate::adapter::generations).
+    pub(crate) staleness: watch::Receiver<u64>,
+    /// How many of those have become a doubt, or do not concern this log.
+    pub(crate) doubted_staleness: AtomicU64,
 }
 
 /// The durable checkpoints of a replica. One lock covers both fields, so that the checkpoint at the
@@ -120,20 +125,34 @@ impl Replica {
             is_stopped_by_damage: AtomicBool::new(false),
             floor: None,
             doubt: Mutex::default(),
+            staleness: watch::channel(0).1,
+            doubted_staleness: AtomicU64::new(0),
         }
     }
 
     /// Creates the replica of a log with its stored floor. Blocks on the disk.
-    pub(crate) fn load(log: Log) -> io::Result<Self> {
+    pub(crate) fn load(
+        log: Log,
+        (staleness, unrelated): (watch::Receiver<u64>, u64),
+    ) -> io::Result<Self> {
+        let doubted_staleness = AtomicU64::new(unrelated);
         let floor = log.note(Note::VoteFloor)?.map(|row| storage::codec::decode(&row));
-        Ok(Self { floor: floor.transpose()?, ..Self::new(log) })
+        Ok(Self { floor: floor.transpose()?, staleness, doubted_staleness, ..Self::new(log) })
     }
 
     /// Returns the floor while the log is below it. An entry of a later term, as from a new leader
     /// or a recovery, is always above it.
     pub(crate) fn unreached_floor(&self) -> Option<Position> {
+        if *self.staleness.borrow() > self.doubted_staleness.load(Ordering::SeqCst) {
+            return Some(UNKNOWN_END);
+        }
         let doubted = self.doubt.lock().expect(UNPOISONED).0;
         self.floor.max(doubted).filter(|floor| self.log.state().last < Some(*floor))
+    }
+
+    /// Returns the part of the replica's standing that decides elections.
+    pub(crate) fn election_standing(&self) -> Standing {
+        Standing::of(self.unreached_floor().map(Flaw::BelowFloor))
     }
 
     /// Returns the unreached floor without the part that a doubt adds.

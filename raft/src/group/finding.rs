@@ -4,10 +4,7 @@ use crate::NodeId;
 use std::fmt;
 use std::ops::Range;
 use storage::damage::Damage;
-use storage::{Index, Offset, Position, Term};
-
-/// The floor of a log whose last entry is unknown.
-pub(crate) const UNKNOWN_END: Position = Position::new(Term::new(u64::MAX), Index::new(u64::MAX));
+use storage::{Index, Offset};
 
 /// A flaw of one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +43,7 @@ impl fmt::Display for Finding {
                 write!(f, "a crash may have cost it acknowledged entries up to {last}")
             }
             Self::Doubtful { last: None, .. } => {
-                write!(f, "its damaged disk may have lost acknowledged entries")
+                write!(f, "its disk is damaged or an older copy, and may lack acknowledged entries")
             }
             Self::Short { from, to, is_replaced: false } => write!(
                 f,

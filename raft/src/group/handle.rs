@@ -1,7 +1,7 @@
 //! A handle to one Raft group on this node.
 
 use super::append_lock::Condition;
-use super::finding::{Finding, UNKNOWN_END};
+use super::finding::Finding;
 use super::proposal::{
     Ordered, Payload, Proposal, Request, enqueue, leading_term, propose_sequence,
 };
@@ -10,6 +10,7 @@ use super::ticket::{ProposalProgress, Queued};
 use crate::adapter::codec::RpcKind;
 use crate::adapter::log_store::blocking;
 use crate::followers::FollowerObserver;
+use crate::standing::UNKNOWN_END;
 use crate::transport::ConnectionClass;
 use crate::{Member, NodeId, NotAppended, Outcome, ReadRefused, Role, Watermark};
 use bytes::Bytes;

@@ -17,7 +17,7 @@ use crate::adapter::codec::RpcKind;
 use crate::adapter::config::{LogId, Vote};
 use crate::adapter::gap::GapReport;
 use crate::transport::{ConnectionClass, HandlerResult, ProtocolViolation};
-use crate::{Member, NodeId, ReplicaProgress, Role};
+use crate::{Flaw, Member, NodeId, ReplicaProgress, Role, Standing, Successor};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,17 +83,33 @@ impl Group {
         self.lasting_gap().filter(|_| !self.inner.replica.gap.is_offloading())
     }
 
-    fn is_fit_to_lead(&self) -> bool {
-        self.has_log_start() && !self.inner.differences().is_distrusted(self.inner.member)
+    /// Returns what this replica may do, given all its flaws.
+    pub fn standing(&self) -> Standing {
+        let Inner { replica, divergence, member, log, .. } = &*self.inner;
+        let flaws = [
+            (Flaw::Outvoted, self.inner.differences().is_distrusted(*member)),
+            (Flaw::Incomplete, !self.has_log_start()),
+            (Flaw::Damaged, log.corruption().is_some()),
+            (Flaw::Diverged, divergence.exists()),
+        ];
+        let present = flaws.into_iter().filter(|(_, is_present)| *is_present).map(|(flaw, _)| flaw);
+        Standing::of(present.chain(replica.unreached_floor().map(Flaw::BelowFloor)))
     }
 
-    /// Returns the voter to which this leader hands over if it is unfit.
-    fn fit_successor(&self) -> Option<NodeId> {
-        if !self.inner.differences().is_distrusted(self.inner.member) {
-            return self.missing_records()?.successor;
+    /// Returns whether this leader should hand over to a successor that Raft can choose.
+    fn seeks_successor(&self) -> bool {
+        matches!(self.standing().successor(), Some(Successor::InSync | Successor::MoreComplete))
+    }
+
+    fn choose_successor(&self) -> Option<NodeId> {
+        match self.standing().successor()? {
+            Successor::InSync => {
+                let mut followers = self.replicas()?.into_iter();
+                Some(followers.find(|follower| self.may_succeed(follower))?.member.node)
+            }
+            Successor::MoreComplete => self.missing_records()?.successor,
+            Successor::Healthy => None,
         }
-        let successor = self.replicas()?.into_iter().find(|follower| self.may_succeed(follower))?;
-        Some(successor.member.node)
     }
 }
 
@@ -104,7 +120,7 @@ pub(super) async fn hand_over_continually(inner: &Arc<Inner>) {
     let mut differences = inner.replica.differences.subscribe();
     loop {
         let role = *roles.borrow_and_update();
-        if matches!(role, Role::Leading { .. }) && !group.is_fit_to_lead() {
+        if matches!(role, Role::Leading { .. }) && group.seeks_successor() {
             Box::pin(hand_over(&group, role)).await;
         }
         let changed = tokio::select! {
@@ -120,8 +136,8 @@ async fn hand_over(group: &Group, role: Role) {
     if let Some(missing) = group.reported_gap() {
         tracing::error!(group = %group.id(), "{}: {missing}", group.name());
     }
-    while group.role() == role && !group.is_fit_to_lead() {
-        if let Some(successor) = group.fit_successor() {
+    while group.role() == role && group.seeks_successor() {
+        if let Some(successor) = group.choose_successor() {
             // Ignore a failure, because the next iteration repeats the transfer.
             drop(group.transfer_leader(successor).await);
         }
@@ -152,8 +168,8 @@ pub(super) async fn report_gap(group: &Inner, vote: Vote, leader_commit: Option<
     // Allow half a lease, because the heartbeat that waits for this report times out after a lease.
     let deadline = now + group.timing.lease() / 2;
     let class = ConnectionClass::Control;
-    // If the call fails, or the leader runs an earlier release, the leader counts this replica as
-    // in sync. This replica still hands over any leadership that it gets.
+    // If the call fails, the leader counts this replica as in sync. This replica still hands over
+    // any leadership that it gets.
     drop(group.transport.call(to, class, RpcKind::GAP_REPORT, group.id, body, deadline).await);
 }
 

@@ -35,6 +35,8 @@ const THROTTLE_TIMEOUT: Duration = Duration::from_secs(20);
 const HAS_LEADER: &str = "the group has a leader";
 /// The reason with which a replica that has lost entries rejects a log that may lack them.
 const BELOW_FLOOR: &str = "the log may lack committed entries";
+/// The reason with which a node rejects a candidate that may know it to be stale.
+const UNCONSULTED: &str = "the candidate has not said which generation it remembers";
 /// The reason with which a diverged replica rejects heartbeats and snapshots.
 const DIVERGED: &str = "the follower has a committed entry that the leader lacks";
 /// The reason with which a follower rejects heartbeats while it cannot flush its log.
@@ -96,8 +98,12 @@ pub(crate) async fn serve(
                 return reject_non_member();
             }
             with_group_name(group, validator.check_vote(&message.vote))?;
+            if !group.generations.consult(&group.transport, from).await {
+                return Ok(reject(UNCONSULTED));
+            }
             let request = message.into_request(validator.local_vote());
-            if request.last_log_id.as_ref().map(position) < group.replica.unreached_floor() {
+            let last = request.last_log_id.as_ref().map(position);
+            if !group.replica.election_standing().votes_for(last) {
                 return Ok(reject(BELOW_FLOOR));
             }
             let is_transfer = kind == RpcKind::Vote && request.leadership_transfer_from.is_some();
@@ -118,7 +124,7 @@ pub(crate) async fn serve(
             }
             with_group_name(group, validator.check_vote(&message.from))?;
             if message.to == group.member.raft_id() {
-                if group.replica.unreached_floor().is_some() {
+                if !group.replica.election_standing().campaigns() {
                     return Ok(reject(BELOW_FLOOR));
                 }
                 let term = Term::new(message.from.leader_id().term);

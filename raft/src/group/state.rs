@@ -8,6 +8,7 @@ use super::inbox::Inbox;
 use super::loss::LostEntries;
 use super::stall::PendingAppends;
 use crate::adapter::differences::Differences;
+use crate::adapter::generations::Generations;
 use crate::adapter::handle::RaftHandle;
 use crate::adapter::replica::Replica;
 use crate::counters::RaftCounters;
@@ -63,6 +64,7 @@ pub(crate) struct Inner {
     pub(crate) timing: Timing,
     pub(crate) log: Log,
     pub(crate) transport: Transport,
+    pub(crate) generations: Arc<Generations>,
     pub(crate) raft: RaftHandle,
     pub(crate) replica: Arc<Replica>,
     pub(crate) role: watch::Sender<Role>,

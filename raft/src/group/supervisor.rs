@@ -7,7 +7,7 @@ use super::state::Inner;
 use crate::adapter::config::Types;
 use crate::role::RoleEvent;
 use crate::{Member, NodeId, NotAppended, Role};
-use futures::future::{BoxFuture, Fuse, FutureExt};
+use futures::future::BoxFuture;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
@@ -27,19 +27,18 @@ const ELECTION_RETRY_DELAY: Duration = Duration::from_millis(25);
 const FAR_FUTURE: Duration = Duration::from_hours(24);
 
 /// Runs until the group closes or its core stops. If `voters_are_common` was set, a new group
-/// already has its initial membership. `resolving` settles a doubt about the end of the log.
+/// already has its initial membership. `resolving` settles doubts about the end of the log.
 pub(crate) async fn supervise(
     group: Arc<Inner>,
     voters: Vec<NodeId>,
     is_new: bool,
-    resolving: Option<BoxFuture<'static, ()>>,
+    mut resolving: BoxFuture<'static, ()>,
 ) {
     let mut metrics = group.raft.server_metrics();
     let mut watermarks = group.replica.watermark.subscribe();
     let mut bootstrap_at = bootstrap_or_defer(&group, &voters, is_new).await;
     let mut purging = Box::pin(purge_continually(&group));
     let mut handing_over = Box::pin(hand_over_continually(&group));
-    let mut resolving = resolving.map_or_else(Fuse::terminated, FutureExt::fuse);
     let mut first_election =
         (is_new && voters.first() == Some(&group.node)).then(FirstElection::new);
     loop {
@@ -59,7 +58,7 @@ pub(crate) async fn supervise(
             changed = watermarks.changed(), if is_taking_over || group.loss.is_missing() => if changed.is_err() { break },
             () = &mut purging => break,
             () = &mut handing_over => break,
-            () = &mut resolving => {}
+            () = &mut resolving => break,
             () = sleep_until(first_election.as_ref().map_or(far_future, |it| it.next_attempt)), if first_election.is_some() => {
                 // An error means that the core has stopped, which is reported after the loop.
                 drop(group.raft.elect(true).await);

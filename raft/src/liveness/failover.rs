@@ -174,7 +174,7 @@ async fn fail_over(
             Role::Following { .. } | Role::Electing { .. } => {}
         }
         if is_back()
-            || group.replica.unreached_floor().is_some()
+            || !group.replica.election_standing().campaigns()
             || group.raft.elect(true).await.is_err()
         {
             return;

@@ -94,7 +94,7 @@ pub(crate) async fn run(
             // openraft waits equally long after a heartbeat, but it does not see claims, so apply
             // the delay here.
             if action == HeartbeatAction::RunElectionTimer
-                && replica.unreached_floor().is_none()
+                && replica.election_standing().campaigns()
                 && !heartbeat.has_confirmed_within(claim_timeout + timing.election_min)
             {
                 leaderless.push(group);

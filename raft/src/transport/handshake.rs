@@ -38,6 +38,11 @@ pub(super) const ADDRESS_BYTES_MAX: usize = 300;
 const DIALLER: &[u8] = b"ottla dialler";
 const ACCEPTOR: &[u8] = b"ottla acceptor";
 
+/// The steps with which a node that has lost its disk returns.
+pub const NEW_DISK_STEPS: &str = "A wiped or new disk needs a node id that was never used: with TLS, issue a certificate for that \
+    id with `ottla security issue --node ID=HOST`; start the node with the id and --join; and run \
+    `ottla broker replace OLD --with ID`";
+
 /// The identity that a peer presents when it connects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
@@ -115,7 +120,7 @@ impl RejectionCode {
             ),
             Self::NotAdmitted => format!(
                 "the peer does not accept node {from} with this disk; see its log for the reason. \
-                 A wiped or new disk needs a node id that was never used"
+                 {NEW_DISK_STEPS}"
             ),
             Self::WrongNode => format!("the node at this address is not node {to}"),
             Self::WrongCluster => {

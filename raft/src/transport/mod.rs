@@ -67,7 +67,7 @@ pub use counters::Counters;
 pub use frame::MESSAGE_BYTES_MAX;
 pub use handler::{Handler, HandlerResult, ProtocolViolation, Request};
 pub use handshake::Hello;
-pub use handshake::{HandshakeRejection, RejectionCode};
+pub use handshake::{HandshakeRejection, NEW_DISK_STEPS, RejectionCode};
 pub use lane::{ConnectionClass, PerClass};
 pub use limits::*;
 pub use local::PeerEvent;

@@ -69,7 +69,7 @@ pub use cluster::{
     PartitionMove, ReplicaAssignment, Unready, UnreadyPart,
 };
 pub use cluster::{QUEUE_TOPICS_MAX, REPLICATION_FACTORS};
-pub use cluster::{connections_max, descriptor_limit};
+pub use cluster::{connections_max, descriptor_limit, release_unused_directory};
 pub use copies::Copies;
 pub use groups::{
     AT_MOST_ONCE, AUTO_COMMIT, AUTO_OFFSET_RESET, ClassicError, ClassicSession, CommitOffsets,

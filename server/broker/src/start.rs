@@ -134,6 +134,10 @@ impl Broker {
             listener.into(),
             handler,
         )?;
+        if let Err(error) = node.load_generations() {
+            node.shutdown().await;
+            return Err(error);
+        }
         check_not_halted(&node, &store, &initial_members).await?;
         set_peer_addresses(&node, &known_peers, &initial_members);
         let software = Software::current(options.feature_level);
@@ -340,6 +344,7 @@ impl BrokerComponents {
         tasks.spawn("register", cluster().keep_registered());
         tasks.spawn("floor", cluster().reach_floor());
         tasks.spawn("standing", cluster().watch_standing());
+        tasks.spawn("generations", cluster().keep_generations());
         tasks.spawn("settings", cluster().follow_settings());
         tasks.spawn("mismatches", cluster().log_mismatches());
         tasks.spawn("check join", cluster().check_join());

@@ -279,6 +279,16 @@ async fn a_wiped_disk_under_a_used_node_id_is_rejected_with_a_clear_message(engi
     let health = cluster.get(0, "/v1/cluster/health").await.unwrap();
     assert_eq!(health["healthy"], false, "a wiped node does not count");
     assert_eq!(health["nodes_down"], json!([3]));
+
+    // The steps in the message work on the same directory.
+    let replacement = cluster.add_node();
+    cluster.nodes[replacement].data = cluster.nodes[2].data.clone();
+    cluster.start_node(replacement);
+    eventually("the directory is free for a new id", async || {
+        assert!(!cluster.has_exited(replacement), "{}", cluster.log_text(replacement));
+        cluster.get(replacement, "/v1/topics").await
+    })
+    .await;
 }
 
 async fn a_node_of_another_cluster_is_rejected_with_a_clear_message(engine: &'static str) {

@@ -76,6 +76,8 @@ impl World {
             }
         }
         assert_eq!(output.code, 0, "{restore}: {output:?}");
+        self.note(format!("{restore} has planned {:?}", output.plan));
+        let (target, _) = self.restored.as_ref().unwrap();
         self.check_copy(target, Rewrite::Restore, until).await;
         if self.has(Feature::Queues) {
             self.drain_copied_queue(target, until.is_none() && !self.model.has_open_transaction())

@@ -53,6 +53,26 @@ impl World {
         self.restore_earlier_files().await;
     }
 
+    /// Starts a node from a copy of its directory that lacks its last acknowledged writes.
+    pub async fn restore_disk(&mut self) {
+        let node = self.any_node();
+        self.note(format!("restore an older copy of the node at {node}"));
+        let data = self.source.cluster.nodes[node].data.clone();
+        let copy = data.with_extension("snapshot");
+        self.source.cluster.terminate(node).await;
+        crate::tiering::copy_tree(&data, &copy);
+        self.source.cluster.start_node(node);
+        self.await_restart().await;
+        for _ in 0..3 {
+            self.produce_anywhere().await;
+        }
+        self.source.cluster.kill(node);
+        std::fs::remove_dir_all(&data).unwrap();
+        std::fs::rename(copy, data).unwrap();
+        self.source.cluster.start_node(node);
+        self.await_restart().await;
+    }
+
     /// Copies the sealed segments of the first node that have no copy yet, as a backup of its disk
     /// would.
     pub fn copy_sealed_files(&mut self) {

@@ -9,17 +9,17 @@
 
 use super::Cluster;
 use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
-use raft::transport::RejectionCode;
+use raft::transport::{NEW_DISK_STEPS, RejectionCode};
 use raft::{Node, NodeId};
 use serde::{Deserialize, Serialize};
 use server_core::config::InitialMember;
 use server_core::fan_out::join_all;
 use server_core::metadata::fork::{Fork, Lineage, lineage};
-use server_core::metadata::{Image, METADATA_GROUP};
+use server_core::metadata::{Identity, Image, METADATA_GROUP};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::{State, Store, Table, codec, planted};
+use storage::{Index, State, Store, Table, codec, planted};
 use tokio::time::{Instant, sleep};
 
 const HALT_KEY: &[u8] = b"halt";
@@ -56,8 +56,8 @@ impl Halt {
         match self {
             Self::RejectedBy(peer) => format!(
                 "node {peer} does not accept node {node} with this disk, so this node bootstraps no \
-                 cluster; see the log of node {peer} for the reason. A wiped or new disk needs a node \
-                 id that was never used. Keep the disk of node {peer}, which may be the last copy of \
+                 cluster; see the log of node {peer} for the reason. {NEW_DISK_STEPS}. Keep the disk \
+                 of node {peer}, which may be the last copy of \
                  the cluster: if most disks are lost, run `ottla recover metadata` on it"
             ),
             Self::Diverged(Fork { number, survivor, .. }) => format!(
@@ -70,6 +70,23 @@ impl Halt {
             ),
         }
     }
+}
+
+/// Frees a directory for `node` if another id has only tried to start in it. It blocks.
+pub fn release_unused_directory(store: &Store, node: NodeId) -> io::Result<()> {
+    let Some(identity) = Identity::read(store.state())? else { return Ok(()) };
+    if identity.node == node || !identity.cluster.is_nil() {
+        return Ok(());
+    }
+    // An initial member writes the first entry by itself. It may have acknowledged any other.
+    let last = store.outline(METADATA_GROUP)?.last();
+    let has_acknowledged = last.is_some_and(|last| last.index > Index::ZERO);
+    if has_acknowledged || store.groups()?.iter().any(|group| *group != METADATA_GROUP) {
+        return Ok(());
+    }
+    store.remove(METADATA_GROUP)?;
+    Halt::clear(store.state())?;
+    Identity::remove(store.state())
 }
 
 /// Fails the start of a node that has halted, and shuts `node` down. It must run before the

@@ -4,6 +4,7 @@
 use super::{Cluster, GetStatus, NodeStartupOptions, Register};
 use crate::planner::voters::{VoterSuitability, choose_voters, widening_swap};
 use crate::routing::NotServed;
+use raft::transport::NEW_DISK_STEPS;
 use raft::transport::{HandshakeRejection, RejectionCode};
 use raft::{Member, Membership, NodeId, Role, Step};
 use server_core::error::{Error, ErrorKind};
@@ -130,9 +131,7 @@ impl Cluster {
             && !others.contains(peer)
             && self.router.peers().cluster().is_nil()
         {
-            return Some(format!(
-                "{reason}. A wiped or new disk needs a node id that was never used"
-            ));
+            return Some(format!("{reason}. {NEW_DISK_STEPS}"));
         }
         others.into_iter().filter(|peer| *peer != self.router.id()).find_map(|peer| {
             let HandshakeRejection { code, reason, .. } = self.router.node().rejection(peer)?;

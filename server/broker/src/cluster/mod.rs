@@ -54,6 +54,7 @@ mod differences;
 mod event_clock;
 mod floor;
 mod freshness;
+mod generations;
 mod halt;
 mod health;
 mod in_sync;
@@ -98,6 +99,7 @@ pub(super) use differences::{
     GetDifferences, GetDistrusted, METADATA_LOG, difference_view, move_obstacle,
 };
 pub(super) use floor::RollCall;
+pub use halt::release_unused_directory;
 pub(super) use halt::{GetForks, Halt, check_not_halted};
 pub(super) use in_sync::GetInSync;
 pub use membership::{Unready, UnreadyPart};

@@ -67,6 +67,14 @@ impl Context<'_> {
                              or is replaced, or see `ottla recover plan` if there is no leader";
                 (cause.into(), "the replacement of the replica".into(), None)
             }
+            Awaited::ConsentToSkip => {
+                let purged = |(command, loses)| {
+                    (command, format!("{loses}, which the partition has already removed"))
+                };
+                let cause = "and the other replicas have purged them, but cannot elect a leader \
+                             without this one; a forced discard skips them, and keeps all later records";
+                (cause.into(), OPERATOR.into(), forced().map(purged))
+            }
             Awaited::Tier => (
                 "and the tier may have them, but cannot be read".into(),
                 "the tier".into(),

@@ -3,10 +3,9 @@
 use super::Repairs;
 use super::advice::{Context, list};
 use super::plan::Awaited;
-use super::standing::standing;
 use crate::cluster::{Diagnoses, METADATA_LOG};
 use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
-use protocol::api::{Advice, Diagnosis, ReplicaDiagnosis};
+use protocol::api::{Advice, Diagnosis, ReplicaDiagnosis, Standing};
 use raft::{CallError, Finding, Group, GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use server_core::error::Error;
@@ -58,12 +57,8 @@ impl Repairs {
             let advice = match reply {
                 Ok(Ok(Diagnosed(replica, _))) => return replica,
                 Ok(Err(_)) => {
-                    let reason = "its broker is starting, or runs a version without diagnoses";
-                    Advice::new(
-                        reason.to_owned(),
-                        format!("the start or upgrade of node {node}"),
-                        None,
-                    )
+                    let reason = "its broker is starting";
+                    Advice::new(reason.to_owned(), format!("the start of node {node}"), None)
                 }
                 Err(_) if !silent.contains(node) => {
                     let waits_for = if is_stuck { Advice::OPERATOR } else { "its replacement" };
@@ -131,8 +126,15 @@ impl Diagnoses for Repairs {
     }
 }
 
+/// Returns the permissions that have no condition. A stopped replica has none.
+pub(super) fn describe(running: Option<raft::Standing>) -> Standing {
+    let Some(standing) = running else { return Standing::new(false, false, false) };
+    let keeps_leadership = standing.campaigns() && standing.successor().is_none();
+    Standing::new(standing.campaigns(), keeps_leadership, standing.serves_all())
+}
+
 /// Returns the most severe finding of an open replica.
-pub(super) fn finding_of(group: &Group) -> Option<Finding> {
+fn finding_of(group: &Group) -> Option<Finding> {
     let damage = group.log().corruption().map(|_| Finding::Damaged(group.log().known_damage()));
     let is_outvoted = || group.differences().is_distrusted(group.member());
     damage.or_else(|| group.loss()).or_else(|| is_outvoted().then_some(Finding::Outvoted))
@@ -151,7 +153,7 @@ impl Serve<Diagnose> for Repairs {
             Some(finding) => Some(self.advise(id, |context| context.on_finding(finding))),
             None => running.is_none().then(stopped),
         });
-        let standing = standing(finding.as_ref(), running.is_some());
+        let standing = describe(running.as_ref().map(Group::standing));
         let leader = running.and_then(|group| group.live_leader());
         Ok(Diagnosed(ReplicaDiagnosis::new(node.id().0, Some(standing), advice), leader))
     }

@@ -4,13 +4,13 @@
 //!
 //! ```text
 //!   detect ── opening, reading, scrubbing and `compare` report a `raft::Finding`
-//!   stand  ── `standing`: the permissions of a replica with that finding
+//!   stand  ── `raft::Standing`: the permissions of a replica with that finding
 //!   plan   ── `plan`: the next step; `advice` puts a wait into words, and `diagnose` reports it
 //!   act    ── `heal` copies and cuts, and `rebuild` replaces a replica, both by themselves
 //!          ── `discard`, `recover` and `compare::choice` carry out an operator's consent
 //! ```
 //!
-//! The two tables in [`standing`] and [`plan`] are the policy, and `cases/` has their examples.
+//! The tables of [`raft::Standing`], [`sources`] and [`plan`] are the policy, and `cases/` has their examples.
 //! Every action verifies first and deletes last, so it can be interrupted and repeated.
 //!
 //! | invariant | held by |
@@ -19,7 +19,7 @@
 //! | A replica never applies past a hole | the same reads, which fail at a hole until it is filled |
 //! | A segment has one current file | the versions of the segment engine |
 //! | "Lost" is a report, and the search continues | [`plan::check_invariants`] |
-//! | Only a replica in good standing votes, leads or is a source | [`standing`] |
+//! | Only a replica in good standing votes, leads or is a source | [`raft::Standing`] and [`sources`] |
 //! | A replica stays due until it has been compared | `compare::schedule` |
 
 mod advice;
@@ -30,7 +30,7 @@ mod heal;
 mod plan;
 mod rebuild;
 pub(crate) mod recover;
-mod standing;
+mod sources;
 #[cfg(test)]
 mod tests;
 

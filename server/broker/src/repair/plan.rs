@@ -1,4 +1,4 @@
-//! The second table: the next step for a damaged log. The first row that applies decides.
+//! The next step for a damaged log. The first row that applies decides.
 //!
 //! | facts | step |
 //! |---|---|
@@ -7,6 +7,7 @@
 //! | the leader has purged or replaced a hole, and a cut there deletes no record | cut |
 //! | the tail is lost, and a floor protects its committed entries | cut |
 //! | the tier has not been searched | copy from it |
+//! | the replicas that had the entries have purged them | wait for a rebuild or, without a quorum, for consent |
 //! | a replica may have the entries, or the tier cannot be read | wait |
 //! | the controller has not confirmed the placement | query it, or else wait |
 //! | otherwise | wait for consent, and keep searching |
@@ -26,13 +27,13 @@
 //! | one has more entries, or as many and its whole tail | wait, because an operator continues from that one |
 //! | otherwise | it is lost, up to the longest of all tails |
 
-use super::standing::common_end;
+use super::sources::common_end;
 use raft::NodeId;
 use raft::peer_log::{Report, Running};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
-use storage::damage::{Damage, Outline};
+use storage::damage::{Damage, LostTail, Outline};
 use storage::{Index, Position, Term, planted};
 
 /// The longest delay for a stopped replica whose damaged entries the others have purged. It cannot
@@ -103,6 +104,8 @@ pub(super) enum Awaited {
     Replicas(Vec<NodeId>),
     /// The other replicas have purged the entries, so none will provide them.
     Rebuild,
+    /// The other replicas have purged the entries, and too few of them run to rebuild this one.
+    ConsentToSkip,
     Tier,
     Controller,
     /// No source has been found so far.
@@ -111,57 +114,102 @@ pub(super) enum Awaited {
 
 /// Implements the first table in the module documentation.
 pub(super) fn plan(facts: &Facts) -> Step {
-    let Facts { damage, own, reports, .. } = facts;
-    if damage.is_empty() {
+    if facts.damage.is_empty() {
         return Step::Done;
     }
     let Some(mut holders) = facts.holders.clone() else { return Step::CopyFromReplicas };
-    let end = damage.at_end(own).map(|end| end.entries.start);
-    let replaced = end.filter(|_| facts.is_end_replaced);
-    let hole = match facts.cut {
-        Cut::Never => None,
-        // Cut only if another replica holds the entries. Otherwise they are lost, which must be
-        // reported.
-        Cut::AtEnd => end.filter(|_| !holders.is_empty()),
-        Cut::Anywhere => damage.holes.first().map(|hole| hole.entries.start),
-    };
-    if let Some((from, (node, leader))) = hole.zip(leader(facts))
-        && let Some(floor) = leader.last()
-        && (has_purged(leader, from) || from >= common_end(own, leader) || replaced == hole)
-    {
-        let first = leader.purged.map_or(from, |purged| purged.index.next().max(from));
-        return Step::Cut { from, floor, kept: Some((node, first..common_end(own, leader))) };
+    if let Some(cut) = cut_for_leader(facts, !holders.is_empty()) {
+        return cut;
     }
-    if let Some(tail) = damage.tail {
-        let from = replaced.unwrap_or(tail.from);
-        let tails = reports.iter().filter_map(|(_, report)| report.as_ref()?.outline.tail);
-        let durable = tails.map(|it| it.durable).fold(tail.durable, Index::max);
-        match floor_of_tail(facts, durable) {
-            Ok(floor) => return Step::Cut { from, floor, kept: None },
-            Err(nodes) if planted!(VotesBelowFloor) && !nodes.is_empty() => {
-                let floor = Position::new(Term::ZERO, Index::ZERO);
-                return Step::Cut { from, floor, kept: None };
-            }
-            Err(nodes) if nodes.is_empty() && durable > tail.durable => {
-                return Step::ExtendTail(durable);
-            }
-            Err(nodes) => holders.extend(nodes),
+    if let Some(tail) = facts.damage.tail {
+        match step_for_tail(facts, tail) {
+            Ok(step) => return step,
+            Err(awaited) => holders.extend(awaited),
         }
     }
-    let has_purged_all = |(node, report): &(NodeId, Option<Report>)| {
-        let last = damage.holes.last().filter(|_| damage.tail.is_none());
-        let log = report.as_ref().map(|report| &report.outline).zip(last);
-        !holders.contains(node) || log.is_some_and(|(log, it)| has_purged(log, it.entries.start))
-    };
-    match (facts.tier, holders.is_empty(), facts.controller) {
-        (Answer::NotAsked, ..) => Step::CopyFromTier,
-        (_, false, _) if reports.iter().all(has_purged_all) => Step::Wait(Awaited::Rebuild),
-        (_, false, _) => Step::Wait(Awaited::Replicas(holders.into_iter().collect())),
-        (Answer::Silent, ..) => Step::Wait(Awaited::Tier),
-        (.., Answer::NotAsked) => Step::AskController,
-        (.., Answer::Silent) => Step::Wait(Awaited::Controller),
-        (.., Answer::NoSource) => Step::Wait(Awaited::Consent),
+    if facts.tier == Answer::NotAsked {
+        return Step::CopyFromTier;
     }
+    if !holders.is_empty() && have_purged_all(facts, &holders) {
+        let is_stopped_partition = facts.cut == Cut::AtEnd;
+        let is_stuck = is_stopped_partition && !others_are_quorum(facts);
+        return Step::Wait(if is_stuck { Awaited::ConsentToSkip } else { Awaited::Rebuild });
+    }
+    if !holders.is_empty() {
+        return Step::Wait(Awaited::Replicas(holders.into_iter().collect()));
+    }
+    if facts.tier == Answer::Silent {
+        return Step::Wait(Awaited::Tier);
+    }
+    match facts.controller {
+        Answer::NotAsked => Step::AskController,
+        Answer::Silent => Step::Wait(Awaited::Controller),
+        Answer::NoSource => Step::Wait(Awaited::Consent),
+    }
+}
+
+/// Returns the first entry of the hole that no intact entry follows.
+fn last_hole(facts: &Facts) -> Option<Index> {
+    facts.damage.at_end(&facts.own).map(|hole| hole.entries.start)
+}
+
+/// Returns a cut at a hole that the leader cannot fill, because it has other entries there or none.
+fn cut_for_leader(facts: &Facts, has_holders: bool) -> Option<Step> {
+    let from = match facts.cut {
+        Cut::AtEnd if has_holders => last_hole(facts)?,
+        // Without a holder the entries are lost, which must be reported.
+        Cut::AtEnd | Cut::Never => return None,
+        Cut::Anywhere => facts.damage.holes.first()?.entries.start,
+    };
+    let (node, leader) = leader(facts)?;
+    let floor = leader.last()?;
+    let shared_end = common_end(&facts.own, leader);
+    let is_purged = has_purged(leader, from);
+    let is_overwritten = from >= shared_end;
+    let is_discarded = facts.is_end_replaced && last_hole(facts) == Some(from);
+    if !(is_purged || is_overwritten || is_discarded) {
+        return None;
+    }
+    let first_kept = leader.purged.map_or(from, |purged| purged.index.next().max(from));
+    Some(Step::Cut { from, floor, kept: Some((node, first_kept..shared_end)) })
+}
+
+/// Returns the step for a lost tail, or the replicas to wait for, which are none if it is lost.
+fn step_for_tail(facts: &Facts, tail: LostTail) -> Result<Step, Vec<NodeId>> {
+    let from = match last_hole(facts) {
+        Some(discarded) if facts.is_end_replaced => discarded,
+        Some(_) | None => tail.from,
+    };
+    let tails = facts.reports.iter().filter_map(|(_, report)| report.as_ref()?.outline.tail);
+    let durable = tails.map(|it| it.durable).fold(tail.durable, Index::max);
+    let awaited = match floor_of_tail(facts, durable) {
+        Ok(floor) => return Ok(Step::Cut { from, floor, kept: None }),
+        Err(awaited) => awaited,
+    };
+    if planted!(VotesBelowFloor) && !awaited.is_empty() {
+        return Ok(Step::Cut { from, floor: Position::new(Term::ZERO, Index::ZERO), kept: None });
+    }
+    let has_longer_tail_elsewhere = durable > tail.durable;
+    if awaited.is_empty() && has_longer_tail_elsewhere {
+        return Ok(Step::ExtendTail(durable));
+    }
+    Err(awaited)
+}
+
+/// Returns whether every one of `holders` has purged every hole.
+fn have_purged_all(facts: &Facts, holders: &BTreeSet<NodeId>) -> bool {
+    let (Some(last), None) = (facts.damage.holes.last(), facts.damage.tail) else { return false };
+    let mut reports = facts.reports.iter().filter(|(node, _)| holders.contains(node));
+    reports.all(|(_, report)| {
+        report.as_ref().is_some_and(|report| has_purged(&report.outline, last.entries.start))
+    })
+}
+
+/// Returns whether the other running replicas can elect a leader without this one.
+fn others_are_quorum(facts: &Facts) -> bool {
+    let running = facts.reports.iter().filter_map(|(_, report)| report.as_ref()?.running);
+    let voter_counts: Vec<usize> = running.filter_map(|running| running.voters).collect();
+    voter_counts.iter().any(|voters| 2 * voter_counts.len() > *voters)
 }
 
 pub(super) fn has_purged(log: &Outline, index: Index) -> bool {
@@ -234,12 +282,12 @@ pub(super) fn check_invariants(facts: &Facts, step: &Step) -> Result<(), Violati
     let is_searched = facts.reports.iter().all(|(_, report)| report.is_some())
         && facts.holders.as_ref().is_some_and(BTreeSet::is_empty)
         && (facts.tier, facts.controller) == (Answer::NoSource, Answer::NoSource);
-    let end = facts.damage.at_end(&facts.own).map(|end| end.entries.start);
-    let is_damaged_from = |from| [end, facts.damage.tail.map(|it| it.from)].contains(&Some(from));
+    let is_damaged_from =
+        |from| [last_hole(facts), facts.damage.tail.map(|it| it.from)].contains(&Some(from));
     if *step == Step::Wait(Awaited::Consent) && !is_searched {
         return Err(Violation::LossReportedDuringSearch);
     }
     let Step::Cut { from, kept, .. } = step else { return Ok(()) };
     let is_safe = is_damaged_from(*from) || (kept.is_some() && facts.cut == Cut::Anywhere);
-    is_safe.then_some(()).ok_or(Violation::CutOfIntactEntries)
+    if is_safe { Ok(()) } else { Err(Violation::CutOfIntactEntries) }
 }

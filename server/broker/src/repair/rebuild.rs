@@ -11,9 +11,7 @@
 //! moves: an even number of replicas indicates that one is missing.
 
 use super::Repairs;
-use super::diagnose::finding_of;
 use super::plan::{Awaited, is_due_for_rebuild};
-use super::standing::standing;
 use crate::cluster::{Change, MEASURE_TIMEOUT};
 use crate::planner::Snapshot;
 use crate::planner::requests::{self, MoveRequest};
@@ -62,7 +60,10 @@ impl Repairs {
             let mut due = Vec::new();
             for (&replica @ (group, _), since) in &mut waiting {
                 let is_unhealable = stopped.contains(&group)
-                    && matches!(self.healing.wait_of(group), Some((_, Awaited::Rebuild)));
+                    && matches!(
+                        self.healing.wait_of(group),
+                        Some((_, Awaited::Rebuild | Awaited::ConsentToSkip))
+                    );
                 if !is_due_for_rebuild(
                     is_unhealable,
                     since.elapsed(),
@@ -97,7 +98,7 @@ impl Repairs {
         let mut led: Vec<_> =
             groups.into_iter().filter_map(|id| self.router.node().running(id)).collect();
         led.retain(|group| {
-            !standing(finding_of(group).as_ref(), true).leads
+            group.standing().successor().is_some()
                 && group.replicas().is_some_and(|followers| !followers.is_empty())
         });
         if led.is_empty() {

@@ -2,10 +2,11 @@
 //! output. `UPDATE_REFERENCE=1` rewrites that output.
 
 use super::advice::Context;
+use super::diagnose::describe;
 use super::plan::{Answer, Cut, Facts, Step, check_invariants, plan};
-use super::standing::{fits_end, is_same_entry, is_source, standing};
+use super::sources::{fits_end, is_same_entry, is_source};
 use raft::peer_log::{Report, Running};
-use raft::{Difference, Differences, Finding, Member, NodeId, Side, Subject};
+use raft::{Difference, Differences, Flaw, Member, NodeId, Side, Subject};
 use std::ops::Range;
 use storage::damage::{Hole, LostTail, Outline};
 use storage::{Index, Offset, Position, Term};
@@ -126,8 +127,7 @@ fn healing() {
         }
         let step = plan(&facts);
         assert_eq!(check_invariants(&facts, &step), Ok(()));
-        let finding = Finding::Damaged(facts.damage.clone());
-        let standing = standing(Some(&finding), own.has("runs"));
+        let standing = describe(own.has("runs").then(|| raft::Standing::of([Flaw::Damaged])));
         let Step::Wait(awaited) = &step else { return format!("{step:?}") };
         let name = if own.has("coordinator") { "coordinator 0" } else { "t-0" };
         let (down, uploaded_end) =

@@ -55,6 +55,12 @@ impl Identity {
         state.get(Table::Node, IDENTITY_KEY)?.map(|row| storage::codec::decode(&row)).transpose()
     }
 
+    /// Removes the identity. It is durable when this returns.
+    pub fn remove(state: &State) -> io::Result<()> {
+        state.delete(Table::Node, IDENTITY_KEY)?;
+        state.durable_flush()
+    }
+
     /// Writes the identity and flushes it to disk.
     pub fn write(&self, state: &State) -> io::Result<()> {
         state.put(Table::Node, IDENTITY_KEY, &storage::codec::encode(self))?;

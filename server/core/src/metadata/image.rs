@@ -175,7 +175,8 @@ pub struct Image {
     /// The topics whose single replica was chosen. [`Image::encode`] writes them separately.
     #[serde(skip)]
     pub(super) single_replica_topics: PersistentSet<Uuid>,
-    /// The names of deleted topics that cannot be used yet. [`Image::encode`] writes them separately.
+    /// The names of deleted topics that cannot be used yet. [`Image::encode`] writes them
+    /// separately.
     #[serde(skip)]
     reserved_names: PersistentMap<TopicName, Reservation>,
     /// The owner of each Raft group, derived from `topics` and `coordinators`.

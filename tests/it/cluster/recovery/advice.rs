@@ -1,6 +1,6 @@
 //! The commands that `ottla cluster diagnose` names lead out of the loss of brokers.
 
-use super::{await_stored, confirmation, produce, run, succeed, values};
+use super::{await_plan, await_stored, confirmation, damage, produce, run, succeed, values};
 use crate::harness::{Cluster, Options, eventually};
 use serde_json::Value;
 
@@ -67,6 +67,45 @@ async fn the_named_command_continues_metadata_whose_voter_waits_for_a_lost_broke
     eventually("the metadata has a leader", async || {
         let diagnosis = cluster.get(2, "/v1/cluster/diagnosis?log=metadata").await?;
         (diagnosis["leader"] == 3).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_named_command_skips_damage_that_only_one_replica_has_purged() {
+    let mut cluster = Cluster::prepare(Options::with_nodes(3).with_stable_leaders());
+    let mut small_segments = cluster.command(0);
+    small_segments.args(["--segment-bytes", "65536"]);
+    cluster.start_node_with(0, small_segments);
+    (1..3).for_each(|node| cluster.start_node(node));
+    cluster.wait_until_healthy().await;
+    succeed(&cluster, 0, "topic create t -p 1 -r 3").await;
+    produce(&cluster, 0, "t", "TRIMMED").await;
+    for _ in 0..4 {
+        produce(&cluster, 0, "t", &"x".repeat(40_000)).await;
+    }
+    cluster.wait_until_in_sync("t").await;
+    for node in 0..3 {
+        await_stored(&cluster, node, "TRIMMED").await;
+    }
+    succeed(&cluster, 0, "topic trim t -p 0 --before 4 --yes").await;
+    let has_purged = async || super::find(&cluster, 0, "TRIMMED").is_empty().then_some(());
+    eventually("the first node has purged the entry", has_purged).await;
+    cluster.terminate(0).await;
+    produce(&cluster, 1, "t", "KEPT").await;
+    for node in 1..3 {
+        cluster.terminate(node).await;
+        damage(&cluster, node, "TRIMMED");
+    }
+    (0..3).for_each(|node| cluster.start_node(node));
+
+    let (command, waits_for) = await_command(&cluster, 0, "t-0", "topic discard").await;
+    assert_eq!(waits_for, "an operator");
+    await_plan(&cluster, "", "blocked", "cluster diagnose t-0").await;
+    succeed(&cluster, 0, &format!("{command} --yes")).await;
+    eventually("the partition has its last record", async || {
+        let page = cluster.get(0, "/v1/topics/t/partitions/0/records?offset=5").await?;
+        (page["records"][0]["value"] == "KEPT").then_some(())
     })
     .await;
 }

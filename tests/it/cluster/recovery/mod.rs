@@ -4,6 +4,7 @@ mod advice;
 mod groups;
 mod histories;
 mod metadata;
+mod older_copies;
 
 use crate::harness::cli::run_on_node;
 use crate::harness::{Cluster, eventually};

@@ -1,7 +1,7 @@
 //! A request to discard, on the broker that has received it.
 
 use super::calls::{AcceptedLoss, Discard, DiscardEntries, Refusal};
-use super::rules::passes;
+use super::rules::{Pass, passes};
 use crate::repair::Repairs;
 use crate::repair::advice::list;
 use crate::routing::{NotServed, outcome_unknown};
@@ -31,7 +31,8 @@ impl Repairs {
         let mut accepted: Option<AcceptedLoss> = None;
         // All requests visit the replicas in the same order, so that concurrent requests choose the
         // same replica.
-        for &(ignores_silence, accepts_doubts) in passes(force, absent.iter().all(is_heard)) {
+        for &Pass { ignores_silence, accepts_doubts } in passes(force, absent.iter().all(is_heard))
+        {
             let call = DiscardEntries { offset, ignores_silence, accepts_doubts };
             for node in target.candidates.iter().copied().filter(is_heard) {
                 match self.call_node(node, target.group, call, deadline).await {

@@ -16,17 +16,30 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Returns `ignores_silence` and `accepts_doubts` for each pass over the replicas, so that a forced
-/// discard loses as little as possible.
+/// The risks that one pass over the replicas accepts.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Pass {
+    pub(super) ignores_silence: bool,
+    pub(super) accepts_doubts: bool,
+}
+
+const NO_RISK: Pass = Pass { ignores_silence: false, accepts_doubts: false };
+const WITH_DOUBTS: Pass = Pass { ignores_silence: false, accepts_doubts: true };
+const UNCONFIRMED: Pass = Pass { ignores_silence: true, accepts_doubts: false };
+const UNCONFIRMED_WITH_DOUBTS: Pass = Pass { ignores_silence: true, accepts_doubts: true };
+
+/// Returns the passes over the replicas, so that a forced discard loses as little as possible.
 ///
 /// A replica that still waits for another may lack entries that the other has, so the replicas that
 /// have confirmed their loss go first. No replica can confirm it while another does not respond.
 /// One replica may also know the outcome of a transaction that another would have to abort.
-pub(super) fn passes(force: bool, are_all_heard: bool) -> &'static [(bool, bool)] {
-    match (force, are_all_heard) {
-        (false, _) => &[(false, false)],
-        (true, false) => &[(true, false), (true, true)],
-        (true, true) => &[(false, false), (false, true), (true, false), (true, true)],
+pub(super) const fn passes(force: bool, are_all_heard: bool) -> &'static [Pass] {
+    if !force {
+        &[NO_RISK]
+    } else if are_all_heard {
+        &[NO_RISK, WITH_DOUBTS, UNCONFIRMED, UNCONFIRMED_WITH_DOUBTS]
+    } else {
+        &[UNCONFIRMED, UNCONFIRMED_WITH_DOUBTS]
     }
 }
 
@@ -36,19 +49,22 @@ pub(super) fn check(
     is_lost: bool,
     call: DiscardEntries,
 ) -> Result<(), Refusal> {
-    let doubts = doubts(planned);
-    if !is_lost && !call.ignores_silence {
-        Err(Refusal::Unconfirmed)
-    } else if planned.iter().any(|it| it.filling.is_overfull) {
+    let may_have_source = !is_lost;
+    if may_have_source && !call.ignores_silence {
+        return Err(Refusal::Unconfirmed);
+    }
+    let lacks_room_for_markers = planned.iter().any(|it| it.filling.is_overfull);
+    if lacks_room_for_markers {
         let reason = "more transactions may have ended in the damaged entries than these have \
                       room for, so a discard could expose aborted records; salvage the records \
                       with `ottla log dump`";
-        Err(Refusal::Impossible(reason.to_owned()))
-    } else if doubts.is_empty() || call.accepts_doubts {
-        Ok(())
-    } else {
-        Err(Refusal::Risky(doubts.join("; ")))
+        return Err(Refusal::Impossible(reason.to_owned()));
     }
+    let unknown_outcomes = doubts(planned);
+    if !unknown_outcomes.is_empty() && !call.accepts_doubts {
+        return Err(Refusal::Risky(unknown_outcomes.join("; ")));
+    }
+    Ok(())
 }
 
 /// Implements the last row of the table, and returns the tier's object list if the stand-ins must
@@ -59,38 +75,56 @@ pub(super) fn spare_uploaded(
     tier: Option<Arc<Tier>>,
     call: DiscardEntries,
 ) -> Result<Option<Arc<Tier>>, Refusal> {
-    let stays = |hole: &Planned| {
-        let (offsets, end) = (&hole.filling.offsets, tier.as_ref().map_or(0, |tier| tier.end));
-        !offsets.is_empty()
-            && offsets.end <= end
-            && hole.filling.markers.is_empty()
-            && !loses_commands(hole)
-    };
-    if !planned.iter().all(stays) {
-        planned.retain(|it| !stays(it));
+    let uploaded_end = tier.as_ref().map_or(0, |tier| tier.end);
+    let has_other_holes = planned.iter().any(|hole| !is_replaced_by_tier(hole, uploaded_end));
+    if has_other_holes {
+        planned.retain(|hole| !is_replaced_by_tier(hole, uploaded_end));
     }
     let Some(mut list) = tier.filter(|tier| tier.is_active) else { return Ok(None) };
-    let holes = || planned.iter().map(|it| &it.filling);
-    let ranges = merged(holes().flat_map(|it| it.packed.iter().chain([&it.offsets]).cloned()));
-    let mut uploaded = ranges.iter().map(|it| it.start.max(list.evicted)..it.end.min(list.end));
-    let uploaded = uploaded.rfind(|it| !it.is_empty());
-    let has_bridge = |it: &Planned| !it.was_applied && it.filling.may_have(EntryKind::Command);
-    // Do not carry an object list that ends inside a hole, because its end would not be a batch
-    // boundary.
-    let carries_list = planned.iter().any(has_bridge)
-        && !holes().any(|it| it.offsets.start < list.end && list.end < it.offsets.end);
-    match uploaded {
-        Some(uploaded) if carries_list => Arc::make_mut(&mut list).evicted = uploaded.end,
-        Some(Range { start, end }) if !call.ignores_silence => {
-            return Err(Refusal::Risky(format!(
-                "the tier has offsets {start} to {}, and a discard would hide them; they are \
-                 readable once the partition runs, so discard its other damaged offsets",
-                end - 1
-            )));
+    let hidden = last_hidden_upload(planned, &list);
+    if can_carry(planned, &list) {
+        if let Some(hidden) = hidden {
+            Arc::make_mut(&mut list).evicted = hidden.end;
         }
-        Some(_) | None => {}
+        return Ok(Some(list));
     }
-    Ok(carries_list.then_some(list))
+    if let Some(Range { start, end }) = hidden
+        && !call.ignores_silence
+    {
+        return Err(Refusal::Risky(format!(
+            "the tier has offsets {start} to {}, and a discard would hide them; they are readable \
+             once the partition runs, so discard its other damaged offsets",
+            end - 1
+        )));
+    }
+    Ok(None)
+}
+
+/// Returns whether the tier has everything that a hole held.
+fn is_replaced_by_tier(hole: &Planned, uploaded_end: u64) -> bool {
+    let offsets = &hole.filling.offsets;
+    let has_only_records =
+        !offsets.is_empty() && hole.filling.markers.is_empty() && !loses_commands(hole);
+    has_only_records && offsets.end <= uploaded_end
+}
+
+/// Returns the last uploaded offsets that would still be read from the stand-ins.
+fn last_hidden_upload(planned: &[Planned], list: &Tier) -> Option<Range<u64>> {
+    let holes = planned.iter().map(|it| &it.filling);
+    let ranges = merged(holes.flat_map(|it| it.packed.iter().chain([&it.offsets]).cloned()));
+    let mut uploaded = ranges.iter().map(|it| it.start.max(list.evicted)..it.end.min(list.end));
+    uploaded.rfind(|it| !it.is_empty())
+}
+
+/// Returns whether a stand-in can be a command that carries the object list.
+fn can_carry(planned: &[Planned], list: &Tier) -> bool {
+    let has_unapplied_command =
+        planned.iter().any(|it| !it.was_applied && it.filling.may_have(EntryKind::Command));
+    // The end of such a list would not be a batch boundary.
+    let ends_inside_hole = planned
+        .iter()
+        .any(|it| it.filling.offsets.start < list.end && list.end < it.filling.offsets.end);
+    has_unapplied_command && !ends_inside_hole
 }
 
 fn doubts(planned: &[Planned]) -> Vec<String> {

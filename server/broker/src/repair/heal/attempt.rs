@@ -2,7 +2,7 @@
 
 use crate::repair::on_disk;
 use crate::repair::plan::{Cut, Facts, Step, check_invariants, has_purged, plan};
-use crate::repair::standing::{fits_end, is_same_entry, is_source, record_offsets};
+use crate::repair::sources::{fits_end, is_same_entry, is_source, record_offsets};
 use futures::future::join_all;
 use raft::peer_log::{REQUEST_ENTRIES_MAX, Report, read_local};
 use raft::{Differences, Member, Node, NodeId};
@@ -73,7 +73,9 @@ impl Attempt<'_> {
             same.is_some_and(|it| it.entries.start <= hole.entries.start)
         };
         // Search the replicas again if a read has found further holes in the meantime.
-        facts.holders.take_if(|_| !damage.holes.iter().all(was_searched));
+        if !damage.holes.iter().all(was_searched) {
+            facts.holders = None;
+        }
         (facts.damage, facts.own, facts.voted) =
             (damage, own, vote.map_or(Term::ZERO, |it| it.term));
         Ok(())

@@ -168,7 +168,10 @@ impl Repairs {
                 Step::CopyFromTier => {
                     let search = self.search_tier(group, &facts.damage.holes).await?;
                     facts.tier = answer(!search.is_interrupted);
-                    facts.holders.take_if(|_| search.has_filled);
+                    if search.has_filled {
+                        // The remaining holes are new ones, so the replicas are searched again.
+                        facts.holders = None;
+                    }
                 }
                 Step::AskController => {
                     facts.controller = answer(was_lost || self.is_current(&image, group).await);
@@ -180,8 +183,8 @@ impl Repairs {
             }
         }
         let (name, id) = (image.name_of(group), node.id());
-        // Stand-ins prove a discard only after a known loss, because compaction also leaves empty
-        // batches.
+        // A discard writes empty batches, but so does compaction. They indicate a discard only if
+        // the entries were known to be lost.
         let was_lost =
             self.healing.wait_of(group).is_some_and(|(_, awaited)| awaited == Awaited::Consent);
         if was_lost && attempt.has_stand_ins {

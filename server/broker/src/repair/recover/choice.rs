@@ -89,6 +89,8 @@ pub(super) enum Obstacle {
         other: NodeId,
         source: NodeId,
     },
+    /// This replica has later entries than the source, and is damaged only in purged ones.
+    DamageIsPurged(NodeId),
     /// The named source of a coordinator is damaged, and this replica is not.
     OtherIsIntact(NodeId),
     /// A damaged coordinator still has a leader.
@@ -143,6 +145,10 @@ pub(super) enum Extent {
 }
 
 impl Inspection {
+    fn is_damaged_only_below(&self, index: u64) -> bool {
+        self.is_verified && self.holes.last().is_some_and(|hole| hole.end <= index)
+    }
+
     /// Returns whether this replica may have an intact entry that is damaged in `other`.
     fn may_heal(&self, other: &Self) -> bool {
         if !other.is_verified || !self.is_verified {
@@ -244,6 +250,16 @@ impl Case {
         if self.named.is_none() && is_unverified {
             let drops_entries = !dropped.is_empty();
             return Choice::Blocked(Obstacle::Unverified { source: *node, drops_entries });
+        }
+        let can_skip_damage = |other: &&Replica| {
+            dropped.iter().any(|it| it.node == other.node)
+                && other.found.is_damaged_only_below(found.first_index)
+        };
+        if self.named.is_none()
+            && !self.is_coordinator
+            && let Some(other) = self.replicas.iter().find(can_skip_damage)
+        {
+            return Choice::Blocked(Obstacle::DamageIsPurged(other.node));
         }
         if let (None, Some(first)) = (self.named, dropped.first()) {
             return Choice::Blocked(Obstacle::WouldDrop { source: *node, first: first.clone() });

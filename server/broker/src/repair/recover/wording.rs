@@ -31,6 +31,11 @@ pub(super) fn describe_obstacle(case: &Case, obstacle: &Obstacle) -> String {
             "broker {other} may have entries that are damaged on broker {source}; let them heal, \
              which needs a repair-after-ms above 0"
         ),
+        Obstacle::DamageIsPurged(other) => format!(
+            "broker {other} has later records, and is damaged only in entries that the partition has \
+             removed; keep those records with the discard that `ottla cluster diagnose {}` names",
+            case.name
+        ),
         Obstacle::OtherIsIntact(other) => format!("the replica on broker {other} is intact"),
         Obstacle::StillServes { source } => {
             empty("it still serves its groups, so save their offsets", source)

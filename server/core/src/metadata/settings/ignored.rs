@@ -1,7 +1,8 @@
 //! Kafka's topic settings that have no effect in Ottla.
 //!
 //! Tools that copy a topic set all of its settings, so these are validated and accepted, and kept
-//! only as [notes](super::declared). A value that promises behaviour which Ottla does not have is rejected.
+//! only as [notes](super::declared). A value that promises behaviour which Ottla does not have is
+//! rejected.
 
 use super::syntax;
 use crate::config::units;

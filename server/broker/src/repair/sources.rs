@@ -1,34 +1,17 @@
-//! The first table: the permissions of a replica with a finding.
+//! Decides which entries of another replica may heal this one. [`raft::Standing`] has the other
+//! permissions of a flawed replica.
 //!
-//! | finding | votes | leads | serves reads | is a source |
-//! |---|---|---|---|---|
-//! | none, or a loss that a leader has replaced | yes | yes | yes | yes |
-//! | stopped, for any reason | no | no | no | of its intact entries |
-//! | damaged | yes | if no other can | outside its holes | of its intact entries |
-//! | doubtful, or short of its commit position | only for a log with those entries | no | yes | yes |
-//! | incomplete | yes | if no other can | outside its gap | yes |
-//! | outvoted | yes | if no other can | outside the difference | outside the difference |
-//! | diverged | yes | if no other can | no | of the common history |
-//!
-//! Raft enforces the first two columns within an election, by the replica's floor and by handing
-//! the leadership over. A replica that may not lead is also no successor.
+//! | the other replica | is a source |
+//! |---|---|
+//! | is stopped or damaged | of its intact entries |
+//! | is outvoted | outside the difference |
+//! | has diverged | of the common history |
+//! | otherwise | yes |
 
-use protocol::api::Standing;
-use raft::{Difference, Differences, Finding, Member, Subject};
+use raft::{Difference, Differences, Member, Subject};
 use std::ops::Range;
 use storage::damage::{Hole, Outline};
 use storage::{Header, Index, Position, StoredEntry, Term, pack};
-
-/// Implements the first three columns. A permission with a condition counts as denied.
-pub(super) fn standing(finding: Option<&Finding>, is_running: bool) -> Standing {
-    let (votes, leads, serves) = match finding {
-        _ if !is_running => (false, false, false),
-        None | Some(Finding::Short { is_replaced: true, .. }) => (true, true, true),
-        Some(Finding::Doubtful { .. } | Finding::Short { .. }) => (false, false, true),
-        Some(_) => (true, false, false),
-    };
-    Standing::new(votes, leads, serves)
-}
 
 /// Returns the index below which two logs have the same entries. All entries of a term come from
 /// one leader's log, so both agree with that log up to their last entry of the term (Raft, section
