@@ -358,6 +358,39 @@ fn with_open_file_limit(command: &Command, limit: &str) -> Command {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_indexes_of_keys_share_a_few_open_files() {
+    let options = Options::with_nodes(1).with_flag("--memory-limit-bytes", 512 << 20);
+    let mut cluster = Cluster::prepare(options);
+    let command = with_open_file_limit(&cluster.command(0), "-n 256");
+    cluster.start_node_with(0, command);
+    cluster.wait_until_healthy().await;
+    let client = cluster.http(0);
+    client.create_topic("t", json!({ "partitions": 24 })).await;
+    client.call("PUT /v1/topics/t/keys/first", &json!(1)).await;
+    let keys = cluster.nodes[0].data.join("keys");
+    let mut written = 0;
+    let runs = || {
+        std::fs::read_dir(&keys)
+            .unwrap()
+            .flatten()
+            .flat_map(|it| std::fs::read_dir(it.path()).unwrap())
+            .count()
+    };
+    while runs() < 24 {
+        let records: Vec<_> =
+            (written..written + 10_000).map(|key| json!({ "key": key, "value": key })).collect();
+        client.produce_records("t", &records).await;
+        written += 10_000;
+        client.json("/v1/topics/t/keys/first").await;
+    }
+    assert_eq!(client.json("/v1/topics/t/keys/7").await["value"], "7");
+    let descriptors = std::fs::read_dir(format!("/proc/{}/fd", cluster.process_id(0))).unwrap();
+    let paths = descriptors.flatten().filter_map(|it| std::fs::read_link(it.path()).ok());
+    // A run that is being written is not in the pool.
+    assert!(paths.filter(|path| path.starts_with(&keys)).count() <= 256 / 16 + 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_soft_limit_of_open_files_is_raised_and_a_hard_one_bounds_the_partitions() {
     let options = Options { nodes: 1, ..Options::three("segment") };
     let mut cluster = Cluster::prepare(options);

@@ -13,6 +13,7 @@ use super::select::Order;
 use crate::memory::{IndexBudget, decompression};
 use parking_lot::Mutex;
 use protocol::batch::{Compression, RecordBatch};
+use rustix::io::Errno;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
@@ -58,7 +59,15 @@ impl StoredRun {
     pub(crate) fn load(dir: &Path, log_start: u64) -> io::Result<Vec<Self>> {
         RealDisk.create_dir(dir)?;
         let paths = RealDisk.list(dir)?;
-        let runs: Vec<Run> = paths.iter().filter_map(|it| Run::open(it.clone()).ok()).collect();
+        let mut runs = Vec::new();
+        for path in &paths {
+            match Run::open(path.clone()) {
+                Ok(run) => runs.push(run),
+                // A lack of descriptors or memory says nothing about the file.
+                Err(error) if is_exhaustion(&error) => return Err(error),
+                Err(_damaged) => {}
+            }
+        }
         let chain = longest_chain(&runs.iter().map(Run::coverage).collect::<Vec<_>>(), log_start);
         let kept = runs.into_iter().enumerate().filter(|(number, _)| chain.contains(number));
         let mut kept: Vec<Self> = kept.map(|(_, run)| Self(run)).collect();
@@ -271,6 +280,10 @@ impl Drop for KeyIndex {
         self.budget.bytes.fetch_sub(self.parts.get_mut().charged, Ordering::Relaxed);
         self.budget.indexes.fetch_sub(1, Ordering::Relaxed);
     }
+}
+
+fn is_exhaustion(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM))
 }
 
 fn remove_all(runs: &[Arc<Run>]) {

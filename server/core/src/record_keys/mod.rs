@@ -18,6 +18,7 @@
 //! - A lookup uses an index only for offsets that it covers.
 
 mod condition;
+mod files;
 mod index;
 mod indexes;
 mod locks;

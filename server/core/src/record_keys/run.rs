@@ -8,13 +8,14 @@
 //! The checksum of a block includes its number, so a misplaced or zeroed block is detected. A run
 //! that cannot be decoded is rebuilt, so the format needs no migration.
 
+use super::files::RUN_FILES;
 use super::select::Order;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use storage::codec;
 use storage::disk::{Disk, DiskFile, RealDisk};
 
@@ -59,8 +60,20 @@ struct Footer {
 
 pub(super) struct Run {
     pub(super) path: PathBuf,
-    file: Arc<dyn DiskFile>,
     footer: Footer,
+    /// Whether the file is deleted when the run is dropped.
+    is_removed: AtomicBool,
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        RUN_FILES.close(&self.path);
+        if *self.is_removed.get_mut()
+            && let Err(error) = RealDisk.remove(&self.path)
+        {
+            tracing::debug!(%error, "cannot remove a run of a key index");
+        }
+    }
 }
 
 /// Reads the entries of a run by their number, and keeps the blocks of its last read.
@@ -83,8 +96,8 @@ impl Run {
         let path = dir.join(format!("{}-{:016x}", coverage.offsets.end, rand::random::<u64>()));
         let file = RealDisk.create(&path)?;
         let footer = Footer { coverage, entries: 0, fences: Vec::new(), stride: BLOCK_ENTRIES };
-        let mut run = Self { path, file, footer };
-        let written = run.fill(entries, fences_max);
+        let mut run = Self { path, footer, is_removed: AtomicBool::new(false) };
+        let written = run.fill(&*file, entries, fences_max);
         if written.is_err() {
             run.remove();
         }
@@ -93,17 +106,18 @@ impl Run {
 
     fn fill(
         &mut self,
+        file: &dyn DiskFile,
         entries: impl Iterator<Item = io::Result<Entry>>,
         fences_max: usize,
     ) -> io::Result<()> {
-        let Self { file, footer, .. } = self;
+        let footer = &mut self.footer;
         let (mut chunk, mut written) = (Vec::new(), 0);
         let mut entries = entries.peekable();
         while let Some(entry) = entries.next().transpose()? {
             footer.add(entry, fences_max);
             chunk.extend_from_slice(&entry.0.to_le_bytes());
             chunk.extend_from_slice(&entry.1.to_le_bytes());
-            if footer.entries % BLOCK_ENTRIES == 0 || entries.peek().is_none() {
+            if footer.entries.is_multiple_of(BLOCK_ENTRIES) || entries.peek().is_none() {
                 seal_block(&mut chunk, (footer.entries - 1) / BLOCK_ENTRIES);
             }
             if chunk.len() == CHUNK_BLOCKS * BLOCK_BYTES {
@@ -132,14 +146,16 @@ impl Run {
         if checksum(0, &encoded) != expected {
             return Err(damaged(&path));
         }
-        Ok(Self { footer: codec::decode(&encoded)?, path, file })
+        Ok(Self {
+            footer: codec::decode(&encoded).map_err(|_undecodable| damaged(&path))?,
+            path,
+            is_removed: AtomicBool::new(false),
+        })
     }
 
-    /// Removes the file. Readers that have the run can still use it.
+    /// Removes the file once no reader has the run, because a reader may have to open it again.
     pub(super) fn remove(&self) {
-        if let Err(error) = RealDisk.remove(&self.path) {
-            tracing::debug!(%error, "cannot remove a run of a key index");
-        }
+        self.is_removed.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn coverage(&self) -> &Coverage {
@@ -234,12 +250,15 @@ impl Reader<'_> {
     }
 
     fn load(&mut self, first: usize) -> io::Result<()> {
-        let Run { path, file, footer } = self.run;
+        let Run { path, footer, .. } = self.run;
         let blocks = first..(first + self.chunk_blocks).min(footer.entries.div_ceil(BLOCK_ENTRIES));
         let (start, length) = (position(first * BLOCK_BYTES), blocks.len() * BLOCK_BYTES);
         let bytes = match self.access {
-            Access::Cached => file.read_cached(start, length).ok_or(io::ErrorKind::WouldBlock)?,
-            Access::Blocking => file.read_to_vec(start, length)?.into(),
+            Access::Cached => RUN_FILES
+                .cached(path)
+                .and_then(|file| file.read_cached(start, length))
+                .ok_or(io::ErrorKind::WouldBlock)?,
+            Access::Blocking => RUN_FILES.get(path)?.read_to_vec(start, length)?.into(),
         };
         let is_intact = |(block, number): (&[u8], usize)| {
             let (checked, expected) = block.split_at(CHECKED_BYTES);
@@ -280,7 +299,7 @@ mod tests {
     fn write(dir: &Path, entries: &[Entry], fences_max: usize) -> Run {
         let coverage = Coverage { seed: 1, offsets: 0..9, epoch: 2 };
         let written = Run::write(dir, coverage, entries.iter().copied().map(Ok), fences_max);
-        Run::open(written.unwrap().path).unwrap()
+        Run::open(written.unwrap().path.clone()).unwrap()
     }
 
     #[test]
@@ -312,7 +331,7 @@ mod tests {
     fn any_damaged_byte_is_detected() {
         let dir = tempfile::tempdir().unwrap();
         let entries: Vec<Entry> = (0..300).map(|offset| (offset, offset)).collect();
-        let path = write(dir.path(), &entries, 4).path;
+        let path = write(dir.path(), &entries, 4).path.clone();
         let intact = std::fs::read(&path).unwrap();
         for at in (0..intact.len()).rev().step_by(3) {
             let mut bytes = intact.clone();
