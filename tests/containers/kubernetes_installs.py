@@ -1,5 +1,6 @@
 """The ways to install Ottla, and the guards that each of them has by default."""
 
+import base64
 import json
 import os
 import shlex
@@ -63,9 +64,15 @@ def defaults(cluster, manual):
     assert_refused(upgrade("security.enabled=true"), "set security.generateCertificates=true")
     cluster.kubectl("delete", "secret", "ottla-security")
     assert_refused(upgrade(), "restore that Secret")
-    released = yaml.safe_load_all(support.run("helm", "get", "manifest", "ottla"))
+    released = yaml.safe_load_all(support.run("helm", "get", "hooks", "ottla", "--revision", "1"))
     cluster.apply(*(it for it in released if it and it["kind"] == "Secret"))
     support.run(*upgrade())
+
+    # A rollback leaves an edit of the Secret alone.
+    secret["ca.crt"] = base64.b64encode(base64.b64decode(secret["ca.crt"]) + b"\n").decode()
+    cluster.kubectl("patch", "secret", "ottla-security", "--patch", json.dumps({"data": secret}))
+    support.run("helm", "rollback", "ottla", "1")
+    assert cluster.get("secret/ottla-security")["data"] == secret
 
     manual.run("Uninstalling", 0)
     brokers.wait_for_pods(0)

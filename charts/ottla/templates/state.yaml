@@ -8,8 +8,7 @@ metadata:
   annotations: { helm.sh/resource-policy: keep }
 {{- $certificates := include "ottla.certificates" . }}
 {{- if and (eq $certificates "pods") (not .Values.security.secretName) }}
-{{- $data := (lookup "v1" "Secret" .Release.Namespace (include "ottla.secretName" .)).data }}
-{{- if not $data }}
+{{- if not (lookup "v1" "Secret" .Release.Namespace (include "ottla.secretName" .)) }}
   {{- /* The name of a CA is the id of its cluster. Nothing renews the CA, and every client has a copy, so it lasts a century. */}}
   {{- $cluster := include "ottla.clusterId" . | default uuidv4 }}
   {{- $key := genPrivateKey "ecdsa" }}
@@ -18,16 +17,17 @@ metadata:
   {{- $der := print (b64dec "MIGTAgEAMBMGByqGSM49AgEGCCqGSM49AwEHBHk=") (regexReplaceAll "-----[A-Z ]+-----|\\s" $key "" | b64dec) }}
   {{- $pem := printf "-----BEGIN PRIVATE KEY-----\n%s\n-----END PRIVATE KEY-----\n" (regexFindAll ".{1,64}" (b64enc $der) -1 | join "\n") }}
   {{- $login := print "admin:" (randAlphaNum 32) }}
-  {{- $data = dict "cluster.id" (b64enc $cluster) "ca.crt" (b64enc $ca.Cert) "ca.key" (b64enc $pem) "admin.password" (b64enc $login) }}
-{{- end }}
+  {{- $data := dict "cluster.id" (b64enc $cluster) "ca.crt" (b64enc $ca.Cert) "ca.key" (b64enc $pem) "admin.password" (b64enc $login) }}
 ---
+# A hook is no part of the release's manifest, so a rollback cannot bring back a CA or a password that was replaced.
 apiVersion: v1
 kind: Secret
 metadata:
   name: {{ include "ottla.secretName" . | quote }}
   {{- include "ottla.metadata" . | nindent 2 }}
-  annotations: { helm.sh/resource-policy: keep }
+  annotations: { helm.sh/hook: "pre-install,pre-upgrade", helm.sh/resource-policy: keep }
 data: {{ toJson $data }}
+{{- end }}
 {{- else if and (eq $certificates "none") (not .Values.security.secretName) }}
 {{- $existing := lookup "v1" "Secret" .Release.Namespace $name | dig "data" "cluster.secret" "" }}
 ---
