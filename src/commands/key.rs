@@ -316,6 +316,15 @@ async fn put(args: &PutArgs, key: &Key, output: &mut Output) -> Result<(), Failu
             let read = read.map_err(io::Error::from).flatten();
             read.map_err(|error| Failure::file(path, &error))?
         }
+        // A dash may ask for standard input or be a script's value, and either guess overwrites
+        // the key with something else.
+        None if args.value.as_ref().is_some_and(|value| value == "-") => {
+            return Err(Failure::new(
+                Exit::Usage,
+                "the value - is ambiguous, so nothing was written",
+            )
+            .hint("pass --file - to read the value, even a dash, from standard input"));
+        }
         None => args.value.clone().unwrap_or_default().into_encoded_bytes(),
     };
     let result = key.put(value, args.condition.condition()).await;

@@ -89,7 +89,12 @@ pub(crate) struct Limits {
 impl Limits {
     /// Returns the body of a request that changes the given limits of `owner`.
     fn request(&self, owner: &QuotaEntry) -> Value {
-        let mut body = json!({ "user": owner.user, "client_id": owner.client_id, "ip": owner.ip });
+        let owner = [
+            ("user", json!(owner.user)),
+            ("client_id", json!(owner.client_id)),
+            ("ip", json!(owner.ip)),
+        ];
+        let mut body = Vec::from(owner);
         for (field, limit) in [
             ("produce_bytes_per_second", self.produce),
             ("fetch_bytes_per_second", self.fetch),
@@ -98,12 +103,12 @@ impl Limits {
             ("connection_creation_rate", self.connection_creation_rate),
         ] {
             match limit {
-                Some(Limit::Set(new)) => body[field] = json!(new),
-                Some(Limit::Remove) => body[field] = Value::Null,
+                Some(Limit::Set(new)) => body.push((field, json!(new))),
+                Some(Limit::Remove) => body.push((field, Value::Null)),
                 None => {}
             }
         }
-        body
+        Value::from_iter(body)
     }
 }
 

@@ -1,109 +1,76 @@
-//! Where `ottla consume -g` puts records, and when they count as processed.
+//! Where `ottla consume -g` and `ottla queue receive --ack` put records, and when those count as
+//! processed.
 //!
 //! | destination | the records are processed when |
 //! |---|---|
 //! | `-- COMMAND` | the command has exited with 0 |
 //! | a file | it is synced |
-//! | a pipe | its reader has taken them out, and has not closed it |
-//! | anything else, such as a terminal | they are written |
+//! | a terminal or another device | they are written |
+//! | any output, with `--at-most-once` | they are received, before they are written |
+//!
+//! A pipe or a socket cannot say whether its reader has processed a record, so it is refused.
 
-use super::printer::RecordPrinter;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use client::consumer::Record;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, fstat, fsync};
 use server_core::tasks::blocking;
 use std::ffi::OsString;
 use std::io;
 use std::process::Stdio;
-use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
-use tokio::time::sleep;
 
-/// The interval at which a pipe is checked for being empty. No event reports that.
-const PIPE_CHECK_INTERVAL: Duration = Duration::from_millis(2);
-
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Destination {
     /// A program and its arguments.
     Command(OsString, Vec<OsString>),
     File,
-    Pipe,
-    Other,
+    Device,
+    AtMostOnce,
 }
 
 impl Destination {
     /// Returns `command`, or standard output if that is empty.
-    pub(crate) fn of(command: &[OsString]) -> io::Result<Self> {
+    pub(crate) fn of(command: &[OsString], is_at_most_once: bool) -> Result<Self, Failure> {
         if let Some((program, arguments)) = command.split_first() {
             return Ok(Self::Command(program.clone(), arguments.to_vec()));
         }
-        let kind = FileType::from_raw_mode(fstat(io::stdout())?.st_mode);
-        Ok(if kind.is_file() {
-            Self::File
-        } else if kind.is_fifo() {
-            Self::Pipe
-        } else {
-            Self::Other
-        })
+        if is_at_most_once {
+            return Ok(Self::AtMostOnce);
+        }
+        let kind = FileType::from_raw_mode(fstat(io::stdout()).map_err(io::Error::from)?.st_mode);
+        if kind.is_fifo() || kind.is_socket() {
+            let message =
+                "the output is a pipe or a socket, which loses records if its reader fails";
+            return Err(Failure::new(Exit::Usage, message)
+                .hint("name the reader after `--`, or accept that loss with --at-most-once"));
+        }
+        Ok(if kind.is_file() { Self::File } else { Self::Device })
     }
 
-    /// Hands over the records of one poll.
-    pub(super) async fn deliver(
+    /// Hands over what `print` writes.
+    pub(crate) async fn deliver(
         &self,
-        records: &[Record],
-        printer: &mut RecordPrinter,
         output: &mut Output,
+        print: impl AsyncFnOnce(&mut Output) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let Self::Command(program, arguments) = self else {
-            return print(records, printer, output).await;
+            print(output).await?;
+            return Ok(output.flush()?);
         };
-        if records.is_empty() {
-            return Ok(());
-        }
         let mut input = output.in_memory();
-        print(records, printer, &mut input).await?;
+        print(&mut input).await?;
         run(program, arguments, &input.into_bytes()?).await
     }
 
     /// Waits until the records that were handed over count as processed.
     pub(crate) async fn await_processed(&self) -> io::Result<()> {
-        match self {
-            Self::File => Ok(blocking(|| fsync(io::stdout())).await??),
-            Self::Pipe => loop {
-                let is_empty = rustix::io::ioctl_fionread(io::stdout())? == 0;
-                if has_lost_reader()? {
-                    return Err(io::ErrorKind::BrokenPipe.into());
-                }
-                if is_empty {
-                    return Ok(());
-                }
-                sleep(PIPE_CHECK_INTERVAL).await;
-            },
-            Self::Command(..) | Self::Other => Ok(()),
+        if *self == Self::File {
+            blocking(|| fsync(io::stdout())).await??;
         }
+        Ok(())
     }
-}
-
-fn has_lost_reader() -> io::Result<bool> {
-    let stdout = io::stdout();
-    let mut descriptors = [PollFd::new(&stdout, PollFlags::OUT)];
-    poll(&mut descriptors, Some(&Timespec::default()))?;
-    Ok(descriptors.iter().any(|it| it.revents().intersects(PollFlags::ERR | PollFlags::HUP)))
-}
-
-async fn print(
-    records: &[Record],
-    printer: &mut RecordPrinter,
-    output: &mut Output,
-) -> Result<(), Failure> {
-    for record in records {
-        printer.print(record, output).await?;
-    }
-    Ok(output.flush()?)
 }
 
 /// Runs a command with `input` on its standard input, and fails unless it succeeds.
@@ -111,7 +78,7 @@ async fn run(program: &OsString, arguments: &[OsString], input: &[u8]) -> Result
     let failure = |reason: &dyn std::fmt::Display| {
         let message = format!("{}: {reason}", program.display());
         Failure::new(Exit::Failed, message)
-            .hint("its records were not committed, and are read again")
+            .hint("its records do not count as processed, and are delivered again")
     };
     let child = Command::new(program).args(arguments).stdin(Stdio::piped()).spawn();
     let mut child = child.map_err(|error| failure(&error))?;

@@ -33,9 +33,6 @@ const RECORDS_MAX: usize = 500;
 /// How long one poll waits for records. The next poll follows immediately.
 const POLL_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// How long a member that must stop waits for the reader of its pipe.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// The records that were handed to the destination, and are not committed yet.
 #[derive(Clone)]
 struct Delivered {
@@ -50,12 +47,12 @@ impl Delivered {
         self.offsets.lock().extend(lasts.map(|last| (Arc::clone(&last.at), last.offset + 1)));
     }
 
-    /// Returns the offsets to commit, once their records are processed. Returns none if that does
-    /// not happen soon.
+    /// Returns the offsets to commit, once their records are processed. Returns none if that
+    /// fails.
     async fn take_processed(&self) -> Vec<Commit> {
         let offsets = std::mem::take(&mut *self.offsets.lock());
-        let processed = timeout(RELEASE_TIMEOUT, self.destination.await_processed()).await;
-        let offsets = offsets.into_iter().filter(|_| matches!(processed, Ok(Ok(()))));
+        let processed = self.destination.await_processed().await;
+        let offsets = offsets.into_iter().filter(|_| processed.is_ok());
         offsets.map(|(at, offset)| Commit::new((*at).clone(), offset)).collect()
     }
 }
@@ -87,6 +84,7 @@ pub(super) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let start = start_position(args.start())?;
+    let destination = Destination::of(&args.command, args.at_most_once)?;
     // Fail early: the consumer would wait forever for a cluster or topic that does not exist.
     client.discover().await?;
     for topic in &args.topics {
@@ -96,7 +94,6 @@ pub(super) async fn run(
     let shutdown = shutdown_signal()?;
     tokio::pin!(shutdown);
     let mut remaining = args.num.unwrap_or(u64::MAX);
-    let destination = Destination::of(&args.command)?;
     let delivered = Delivered { destination: destination.clone(), offsets: Arc::default() };
     let mut consumer = build_consumer(args, start, group, client, delivered.clone())?;
     let mut next_commit = Instant::now() + COMMIT_INTERVAL;
@@ -125,7 +122,9 @@ pub(super) async fn run(
             Err(error) => break Err(error.into()),
         };
         remaining -= u64::try_from(records.len()).unwrap_or(remaining).min(remaining);
-        if let Err(error) = destination.deliver(&records, &mut printer, output).await {
+        if let Err(error) =
+            deliver(&records, &mut consumer, &destination, &mut printer, output).await
+        {
             break Err(error);
         }
         // Do not count the batch as delivered after Ctrl-C. The child command gets the signal too,
@@ -177,6 +176,29 @@ pub(super) async fn run(
     };
     let closed = consumer.close().await.map_err(Failure::from);
     result.and_then(|exit| closed.map(|()| exit))
+}
+
+/// Hands over the records of one poll.
+async fn deliver(
+    records: &[Record],
+    consumer: &mut Consumer,
+    destination: &Destination,
+    printer: &mut RecordPrinter,
+    output: &mut Output,
+) -> Result<(), Failure> {
+    if records.is_empty() {
+        return Ok(());
+    }
+    if *destination == Destination::AtMostOnce {
+        consumer.commit().await?;
+    }
+    let print = async |output: &mut Output| {
+        for record in records {
+            printer.print(record, output).await?;
+        }
+        Ok(())
+    };
+    destination.deliver(output, print).await
 }
 
 /// Starts to commit the consumer's positions, unless they are still those in `committed`.

@@ -63,7 +63,7 @@ pub(crate) struct ConsumeArgs {
     #[arg(value_name = "TOPIC", value_parser = topic::parse_name, group = "source")]
     topics: Vec<TopicName>,
     /// Join this consumer group: its members share the partitions, and records are committed once
-    /// the command has succeeded, the file is synced, or the pipe's reader has taken them
+    /// the command has succeeded, the file is synced, or the terminal shows them
     #[arg(long, short, short_alias = 'G', value_name = "GROUP", value_parser = group::parse_name)]
     group: Option<GroupName>,
     /// Read every existing or future topic whose whole name matches
@@ -109,6 +109,10 @@ pub(crate) struct ConsumeArgs {
     /// Exit at the current end of the partitions instead of waiting for new records
     #[arg(long, short = 'e', alias = "exit")]
     no_follow: bool,
+    /// Commit each batch before printing it, so a reader that fails loses records. A group's
+    /// output can be a pipe only with this flag
+    #[arg(long, requires = "group", conflicts_with = "command")]
+    at_most_once: bool,
     /// Run this command for each batch of up to 500 records, which it gets on standard input. If it
     /// fails, the batch is not committed
     #[arg(last = true, value_name = "COMMAND", requires = "group")]

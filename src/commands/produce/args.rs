@@ -303,14 +303,32 @@ fn usage(message: impl Into<String>) -> Failure {
     Failure::new(Exit::Usage, message)
 }
 
-/// Parses a label of the WHATWG Encoding Standard.
+/// Python's names that the WHATWG Encoding Standard lacks, with its labels.
+const PYTHON_ENCODINGS: [(&str, &str); 10] = [
+    ("cp874", "windows-874"),
+    ("cp932", "shift_jis"),
+    ("cp936", "gbk"),
+    ("cp949", "euc-kr"),
+    ("cp950", "big5"),
+    ("latin-1", "latin1"),
+    ("mac-roman", "macintosh"),
+    ("utf-8-sig", "utf-8"),
+    ("utf-16-be", "utf-16be"),
+    ("utf-16-le", "utf-16le"),
+];
+
+/// Parses a label of the WHATWG Encoding Standard, or Python's name for an encoding.
 fn parse_encoding(label: &str) -> Result<&'static Encoding, &'static str> {
+    let python_name = label.to_ascii_lowercase().replace('_', "-");
+    let python = PYTHON_ENCODINGS.iter().find(|(name, _)| *name == python_name);
     // The standard takes this label for little-endian, which would garble big-endian input.
     // `REPLACEMENT` decodes nothing, so only a byte order mark can select the order.
-    if label.eq_ignore_ascii_case("utf-16") {
+    if python_name == "utf-16" {
         return Ok(encoding_rs::REPLACEMENT);
     }
-    Encoding::for_label_no_replacement(label.as_bytes())
+    let standard = |label: &str| Encoding::for_label_no_replacement(label.as_bytes());
+    standard(label)
+        .or_else(|| standard(python.map_or(&python_name, |(_, label)| label)))
         .ok_or("expected an encoding, such as utf-8, utf-16le or windows-1252")
 }
 
@@ -335,6 +353,15 @@ fn parse_linger(text: &str) -> Result<Duration, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_encoding_may_have_its_python_name() {
+        for (name, label) in
+            PYTHON_ENCODINGS.into_iter().chain([("EUC_JP", "euc-jp"), ("utf_8_sig", "utf-8")])
+        {
+            assert_eq!(parse_encoding(name), Ok(Encoding::for_label(label.as_bytes()).unwrap()));
+        }
+    }
     use clap::{Command, FromArgMatches as _};
 
     fn parse(line: &str) -> ProduceArgs {

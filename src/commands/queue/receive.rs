@@ -13,6 +13,7 @@ use client::consumer::Record;
 use client::queue::{Job, Receive};
 use serde::Serialize;
 use server_core::security::terminal::escape_reversibly;
+use std::ffi::OsString;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -29,7 +30,7 @@ If no record is ready in time, nothing is printed and the exit code is 0.
 
 Examples:
   ottla queue receive senders --wait 1m
-  ottla queue receive senders -n 100 --ack --format json")]
+  ottla queue receive senders -n 100 --ack --format json -- ./send")]
 pub(crate) struct ReceiveArgs {
     /// The queue to receive from
     #[arg(value_parser = super::parse_name)]
@@ -43,9 +44,18 @@ pub(crate) struct ReceiveArgs {
     /// How long the records stay locked [default: the queue's setting]
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     lock: Option<Duration>,
-    /// Acknowledge the records once they are printed
+    /// Acknowledge the records once the command has succeeded, the file is synced, or the terminal
+    /// shows them
     #[arg(long)]
     ack: bool,
+    /// Acknowledge the records before printing them, so a reader that fails loses them. With
+    /// --ack, the output can be a pipe only with this flag
+    #[arg(long, requires = "ack", conflicts_with = "command")]
+    at_most_once: bool,
+    /// Run this command, which gets the records on standard input. If it fails, they are not
+    /// acknowledged
+    #[arg(last = true, value_name = "COMMAND", requires = "ack")]
+    command: Vec<OsString>,
 }
 
 #[derive(Serialize)]
@@ -63,6 +73,8 @@ pub(super) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
+    let destination = args.ack.then(|| Destination::of(&args.command, args.at_most_once));
+    let destination = destination.transpose()?;
     let queue = client.queue(&args.name);
     let start = Instant::now();
     let receive = Receive::up_to(args.max);
@@ -74,30 +86,42 @@ pub(super) async fn run(
             break jobs;
         }
     };
-    if jobs.is_empty() && output.format() == Format::Text {
-        output.note("no record is ready");
+    if jobs.is_empty() {
+        if output.format() == Format::Text {
+            output.note("no record is ready");
+        }
+        // Ignore an error, so that a worker without the permission to describe the queue still
+        // succeeds.
+        if let Ok(view) = queue.describe().await {
+            let topics = view.summary.topics.iter().map(String::as_str);
+            held_back::warn(&held_back::in_topics(client, topics).await, output);
+        }
+        return Ok(Exit::Done);
     }
-    for Job { record, receipt, delivery_count, locked_until, .. } in &jobs {
+    let receipts: Vec<String> = jobs.iter().map(|job| job.receipt.clone()).collect();
+    let acknowledge = async || check_statuses(&receipts, &queue.ack(&receipts).await?);
+    match destination {
+        None => print(&jobs, output)?,
+        Some(Destination::AtMostOnce) => {
+            acknowledge().await?;
+            print(&jobs, output)?;
+        }
+        Some(destination) => {
+            destination.deliver(output, async |output| print(&jobs, output)).await?;
+            destination.await_processed().await?;
+            acknowledge().await?;
+        }
+    }
+    Ok(Exit::Done)
+}
+
+fn print(jobs: &[Job], output: &mut Output) -> Result<(), Failure> {
+    for Job { record, receipt, delivery_count, locked_until, .. } in jobs {
         let delivery_count = *delivery_count;
         let locked_until = *locked_until;
         let job = JobAsJson { record: RecordAsJson(record), receipt, delivery_count, locked_until };
         let value = record.value.as_deref().unwrap_or_default();
         output.result(&job, |_| format!("{receipt} {}", escape_reversibly(value)))?;
     }
-    // A record that could not be written must not be acknowledged.
-    output.flush()?;
-    // Ignore an error, so that a worker without the permission to describe the queue still
-    // succeeds.
-    if jobs.is_empty()
-        && let Ok(view) = queue.describe().await
-    {
-        let topics = view.summary.topics.iter().map(String::as_str);
-        held_back::warn(&held_back::in_topics(client, topics).await, output);
-    }
-    if args.ack && !jobs.is_empty() {
-        Destination::of(&[])?.await_processed().await?;
-        let receipts: Vec<String> = jobs.into_iter().map(|job| job.receipt).collect();
-        check_statuses(&receipts, &queue.ack(&receipts).await?)?;
-    }
-    Ok(Exit::Done)
+    Ok(output.flush()?)
 }

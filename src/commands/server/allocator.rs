@@ -10,6 +10,9 @@ use std::process::Command;
 use std::{env, io};
 
 const DELAY_VARIABLE: &str = "MIMALLOC_PURGE_DELAY";
+/// Whole arenas are purged after this multiple of the delay, and large buffers live in them. The
+/// delays below are meant for those, so the multiple must be 1.
+const MULTIPLE_VARIABLE: &str = "MIMALLOC_ARENA_PURGE_MULT";
 
 /// Replaces this process with one that has the delay for `limit_bytes`, unless a delay is set or
 /// the default suits. The process id stays the same.
@@ -25,10 +28,10 @@ pub(super) fn fit(limit_bytes: usize, config_file: Option<&Path>) -> Result<(), 
         let mut arguments = env::args_os();
         let mut command = Command::new(env::current_exe()?);
         command.arg0(arguments.next().unwrap_or_default()).args(arguments);
-        Err(command.env(DELAY_VARIABLE, delay.to_string()).exec())
+        Err(command.env(DELAY_VARIABLE, delay.to_string()).env(MULTIPLE_VARIABLE, "1").exec())
     };
     execute().map_err(|error| {
-        format!("set {DELAY_VARIABLE}={delay}, or this node may exceed its memory limit: {error}")
+        format!("set {DELAY_VARIABLE}={delay} and {MULTIPLE_VARIABLE}=1, or this node may exceed its memory limit: {error}")
     })
 }
 

@@ -65,7 +65,9 @@ impl Topic {
 fn produce_reads_every_format_however_it_was_saved() {
     let mut topic = Topic { demo: start_node(), seen_bytes: 0 };
     topic.assert_stores("", [gzip("a\nb"), gzip("c\nd\n")].concat(), "=a\n=bc\n=d\n");
-    topic.assert_stores("", "a\rb\r\nc\n", "=a\n=b\n=c\n");
+    topic.assert_stores("", "a\rb\r\r\nc\n", "=a\rb\n=c\n");
+    topic.assert_stores("", "a\rb\r", "=a\n=b\n");
+    topic.assert_stores("-K :", "ada:call\rbob:no\n", "ada=call\rbob:no\n");
     topic.assert_stores("-K :", "k:v\r\n\r\n", "k=v\n");
     topic.assert_stores("--encoding utf-16le", b"\xe9\0\n\0b\0", "=é\n=b\n");
     topic.assert_stores("--encoding utf-16", b"\xfe\xff\0\xe9\0\n\0b", "=é\n=b\n");

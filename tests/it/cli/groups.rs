@@ -7,9 +7,11 @@ use crate::harness::{Cluster, DEADLINE, Options, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use std::io::{BufRead as _, BufReader};
+use std::os::{fd::OwnedFd, unix::net::UnixStream};
 use std::process::{Output, Stdio};
-use tokio::io::{AsyncBufReadExt, BufReader, Lines};
-use tokio::process::{Child, ChildStdout, Command};
+use tempfile::NamedTempFile;
+use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
 /// Builds an `ottla` command that uses all nodes as its servers.
@@ -22,8 +24,12 @@ fn cluster_command(cluster: &Cluster, args: &[&str]) -> Command {
 }
 
 async fn run_with_deadline(cluster: &Cluster, args: &[&str]) -> Output {
-    let running = cluster_command(cluster, args).output();
-    timeout(DEADLINE, running).await.unwrap_or_else(|_| panic!("{args:?} hangs")).unwrap()
+    let file = NamedTempFile::new().unwrap();
+    let mut command = cluster_command(cluster, args);
+    let process = command.stdout(file.reopen().unwrap()).stderr(Stdio::piped()).spawn().unwrap();
+    let output = timeout(DEADLINE, process.wait_with_output()).await;
+    let output = output.unwrap_or_else(|_| panic!("{args:?} hangs")).unwrap();
+    Output { stdout: std::fs::read(file.path()).unwrap(), ..output }
 }
 
 /// Runs a command that must succeed, and returns its standard output.
@@ -39,20 +45,25 @@ async fn json_of(cluster: &Cluster, args: &[&str]) -> Value {
 /// A running `ottla consume` process.
 struct Consumer {
     process: Child,
-    lines: Lines<BufReader<ChildStdout>>,
+    output: BufReader<NamedTempFile>,
 }
 
 impl Consumer {
     fn start(cluster: &Cluster, args: &[&str]) -> Self {
         let args = [&["consume", "-f", "%t %v\\n"], args].concat();
-        let mut process = cluster_command(cluster, &args).stdout(Stdio::piped()).spawn().unwrap();
-        let lines = BufReader::new(process.stdout.take().unwrap()).lines();
-        Self { process, lines }
+        let file = NamedTempFile::new().unwrap();
+        let process =
+            cluster_command(cluster, &args).stdout(file.reopen().unwrap()).spawn().unwrap();
+        Self { process, output: BufReader::new(file) }
     }
 
     async fn next_line(&mut self) -> String {
-        let line = timeout(DEADLINE, self.lines.next_line()).await.expect("a record arrives");
-        line.unwrap().expect("the consumer is still running")
+        let mut line = String::new();
+        eventually("a record arrives", async || {
+            self.output.read_line(&mut line).unwrap();
+            line.strip_suffix('\n').map(str::to_owned)
+        })
+        .await
     }
 
     /// Sends `signal` to the consumer, and returns its exit code.
@@ -248,15 +259,30 @@ async fn records_are_committed_only_when_their_reader_has_processed_them() {
     cluster.produce_until_accepted(0, "t", &numbered_records(1, 0..100)).await;
     let consume = ["consume", "t", "-g", "g", "--no-follow"];
 
-    // The reader of the pipe ends without reading, after all records were written to it.
-    let mut process = cluster_command(&cluster, &consume).stdout(Stdio::piped()).spawn().unwrap();
-    let pipe = process.stdout.take().unwrap();
-    eventually("the records are in the pipe", async || {
-        (rustix::io::ioctl_fionread(&pipe).unwrap() > 0).then_some(())
+    cluster.http(0).call("PUT /v1/queues/q", &json!({ "topics": ["t"] })).await;
+    let receive = ["queue", "receive", "q", "--ack", "--wait", "5m"];
+    for args in [&consume[..], &receive] {
+        let (socket, _reader) = UnixStream::pair().unwrap();
+        for stdout in [Stdio::piped(), OwnedFd::from(socket).into()] {
+            let mut process = cluster_command(&cluster, args).stdout(stdout).spawn().unwrap();
+            assert_eq!(process.wait().await.unwrap().code(), Some(2), "{args:?}");
+        }
+    }
+    let failing = [&receive[..], &["--", "false"]].concat();
+    assert_eq!(run_with_deadline(&cluster, &failing).await.status.code(), Some(1));
+    for ending in [&["--", "cat"][..], &["--at-most-once"]] {
+        let piped = cluster_command(&cluster, &[&receive, ending].concat()).output().await.unwrap();
+        assert_eq!(expect_success(ending, piped).lines().count(), 1);
+    }
+    eventually("only the two processed jobs are acknowledged", async || {
+        (cluster.get(0, "/v1/queues/q").await?["counts"]["acknowledged_total"] == 2).then_some(())
     })
     .await;
-    drop(pipe);
-    timeout(DEADLINE, process.wait()).await.unwrap().unwrap();
+    let lossy = ["consume", "t", "-g", "lossy", "--no-follow", "--at-most-once"];
+    for expected in [100, 0] {
+        let piped = cluster_command(&cluster, &lossy).output().await.unwrap();
+        assert_eq!(expect_success(&lossy, piped).lines().count(), expected);
+    }
 
     let failing = [&consume[..], &["--", "sh", "-c", "cat >/dev/null; exit 3"]].concat();
     assert_eq!(run_with_deadline(&cluster, &failing).await.status.code(), Some(1));

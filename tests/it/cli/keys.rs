@@ -39,6 +39,7 @@ fn a_key_is_read_written_and_followed_from_the_command_line() {
     for (args, exit, message) in [
         (stale.as_str(), 5, second["version"].as_str().unwrap()),
         ("delete t nobody --if-present", 5, "the key has no record"),
+        ("put t user/ada -", 2, "--file -"),
         ("get t split", 1, "--partition"),
         ("get t nobody", 3, "has no value"),
         ("get missing ada", 3, "topic create missing"),

@@ -68,7 +68,7 @@ fn an_unreachable_server_causes_exit_code_6_with_a_hint() {
         &["cluster", "health"],
         &["cluster", "info"],
         &["consume", "t"],
-        &["consume", "t", "-g", "g"],
+        &["consume", "t", "-g", "g", "--at-most-once"],
         &["produce", "t", "/dev/null"],
         &["key", "put", "t", "k", "v"],
         &["key", "follow", "t", "k"],

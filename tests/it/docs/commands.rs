@@ -151,14 +151,10 @@ fn run_script(
     let binary = Path::new(&binary).parent().unwrap();
     let path = format!("{}:{}", binary.display(), std::env::var("PATH").unwrap());
     let folder = tempfile::tempdir().unwrap();
-    let Output { status, stdout, stderr } = Command::new("bash")
-        .args(["-eu", "-c", &script])
-        .current_dir(folder.path())
-        .env("PATH", path)
-        .envs(environment.iter().copied())
-        .stdin(Stdio::null())
-        .output()
-        .unwrap();
+    let mut shell = Command::new("bash");
+    shell.args(["-eu", "-c", &script]).current_dir(folder.path()).env("PATH", path);
+    shell.envs(environment.iter().copied()).stdin(Stdio::null());
+    let Output { status, stdout, stderr } = crate::harness::cli::capture(shell);
     let output = String::from_utf8_lossy(&stdout);
     let errors = String::from_utf8_lossy(&stderr);
     assert!(status.success(), "{script}\n{output}{errors}");

@@ -13,8 +13,15 @@ pub fn ottla() -> Command {
 
 /// Runs a command on a blocking thread, so that the servers in the test's own runtime keep
 /// responding.
-pub async fn output_of(mut command: Command) -> Output {
-    tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap()
+pub async fn output_of(command: Command) -> Output {
+    tokio::task::spawn_blocking(move || capture(command)).await.unwrap()
+}
+
+/// Runs a command with its standard output in a file, because a group refuses a pipe.
+pub fn capture(mut command: Command) -> Output {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let output = command.stdout(file.reopen().unwrap()).output().unwrap();
+    Output { stdout: std::fs::read(file.path()).unwrap(), ..output }
 }
 
 /// Returns the standard output of a command, which must have succeeded.

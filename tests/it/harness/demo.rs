@@ -60,7 +60,9 @@ impl Demo {
     }
 
     pub fn run(&self, args: &[&str]) -> Output {
-        self.command(args).stdin(Stdio::null()).output().unwrap()
+        let mut command = self.command(args);
+        command.stdin(Stdio::null());
+        super::cli::capture(command)
     }
 
     /// Runs a command that must succeed, and returns its standard output.

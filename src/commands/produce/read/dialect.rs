@@ -1,5 +1,6 @@
 //! Determines how a CSV file separates its fields, and checks its quotes.
 
+use super::lines::trim_carriage_returns;
 use super::marks::{MARK, MarkMatcher, Match};
 use super::{ITEM_BYTES_MAX, invalid, too_large};
 use crate::cli::failure::Failure;
@@ -23,7 +24,7 @@ pub(super) enum Quotes {
 /// file.
 pub(super) fn declared_delimiter(line: &[u8]) -> Option<u8> {
     let line = line.strip_suffix(b"\n").unwrap_or(line);
-    let line = line.strip_suffix(b"\r").unwrap_or(line);
+    let line = trim_carriage_returns(line);
     let line = line.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(line);
     let (&delimiter, prefix) = line.split_last()?;
     prefix.eq_ignore_ascii_case(b"sep=").then_some(delimiter)

@@ -12,6 +12,7 @@
 
 mod dialect;
 mod json;
+mod line_endings;
 mod lines;
 mod marks;
 mod rows;
@@ -208,7 +209,8 @@ impl Sink {
         }
         let failure = |error| self.failure(&error);
         let decoded = stream.decompress().and_then(|stream| stream.decode(encoding));
-        let mut stream = decoded.map_err(failure)?.convert_carriage_returns();
+        let has_quotes = matches!(framing, Framing::Csv(args) if args.has_quotes());
+        let mut stream = decoded.map_err(failure)?.convert_line_endings(has_quotes);
         // Check the buffered input for a wrong encoding before any record is sent.
         let start = stream.peek(|start| !start.is_empty()).map_err(failure)?;
         let line_at = |offset| 1 + count_lines(start.iter().take(offset));

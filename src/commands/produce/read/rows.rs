@@ -61,6 +61,12 @@ pub(in crate::commands::produce) struct CsvArgs {
     pub(in crate::commands::produce) null_marker: Option<String>,
 }
 
+impl CsvArgs {
+    pub(super) fn has_quotes(&self) -> bool {
+        self.quotes != Some(Quotes::Literal)
+    }
+}
+
 /// The JSON type of a column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum ColumnType {
@@ -131,7 +137,7 @@ pub(super) fn read(stream: Stream, args: &CsvArgs, sink: &Sink) -> Result<(), Fa
         match &table {
             _ if cells.iter().all(|cell| cell.trim().is_empty()) => {}
             _ if is_file_start && is_preamble() => {}
-            None => table = Some(Table::new(&cells, args, sink)?),
+            None => table = Some(Table::new(&cells, args, sink)?.announced(sink)),
             Some(table) if has_header && table.is_header(&cells, is_file_start) => {
                 is_file_start = false;
                 if !std::mem::replace(&mut has_repeated_header, true) {
@@ -155,7 +161,13 @@ pub(super) fn read(stream: Stream, args: &CsvArgs, sink: &Sink) -> Result<(), Fa
             }
         }
     }
-    if !has_records && (preamble.lines > 0 || has_header && table.is_some()) {
+    // Without records, the first line may be the only row of a file that has no header.
+    let has_lost_row = match &table {
+        Some(table) if has_header => table.has_numeric_name(),
+        Some(_) => preamble.lines < args.skip_lines.unwrap_or(0),
+        None => preamble.lines > 0,
+    };
+    if !has_records && has_lost_row {
         let name = sink.name.display();
         return Err(invalid(format!("{name} has no rows below its header or skipped lines"))
             .hint("if the first line is a row, name the columns with --columns"));
@@ -258,6 +270,12 @@ impl<'a> Table<'a> {
                 "rows must end with LF, CRLF or CR; if the character separates fields, pass --delimiter",
             ));
         }
+        if names.iter().any(|name| name.replace("\r\n", "").contains('\r')) {
+            return Err(invalid(
+                "the header has a CR in it, and the file has LF line endings".to_owned(),
+            )
+            .hint("CR ends rows only in a file without LF; save it with one kind of line ending"));
+        }
         let mut folded_names: Vec<String> = names.iter().map(|name| fold(name).collect()).collect();
         folded_names.sort_unstable();
         names.truncate(names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1));
@@ -294,6 +312,20 @@ impl<'a> Table<'a> {
             folded_names,
             args,
         })
+    }
+
+    /// Notes the columns, because a title that is as wide as the table looks like a header.
+    fn announced(self, sink: &Sink) -> Self {
+        let names: Vec<&str> = self.columns.iter().map(|it| it.name.as_str()).collect();
+        sink.note(format!("the header names the columns {}", excerpt(&names.join(", "))));
+        self
+    }
+
+    fn has_numeric_name(&self) -> bool {
+        let is_number = |name: &str| {
+            name.bytes().any(|it| it.is_ascii_digit()) && !name.contains(char::is_alphabetic)
+        };
+        self.columns.iter().any(|column| is_number(&column.name))
     }
 
     /// Returns whether a row repeats the header, as in files that were concatenated.
@@ -547,7 +579,7 @@ mod tests {
     #[test]
     fn each_row_may_have_its_own_line_ending() {
         let expected = [(2, r#"{"a":"1","b":"x\ny"}"#.into()), (4, r#"{"a":"2","b":"z"}"#.into())];
-        let endings = ["\n", "\r\n", "\r"];
+        let endings = ["\n", "\r\n", "\r\r\n"];
         for (first, second) in endings.iter().flat_map(|first| endings.map(|it| (first, it))) {
             for last in endings {
                 let table = format!("a,b{first}1,\"x\ny\"{second}2,z{last}");
@@ -558,6 +590,19 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn a_carriage_return_ends_rows_only_in_a_file_without_other_line_endings() {
+        assert_eq!(objects("a,b\n1,x\ry\n", ""), [r#"{"a":"1","b":"x\ry"}"#]);
+        assert_eq!(objects("1,x\ry\n", "--columns a,b"), [r#"{"a":"1","b":"x\ry"}"#]);
+        assert_eq!(objects("a,b\r1,\"x\ny\"\r", ""), [r#"{"a":"1","b":"x\ny"}"#]);
+    }
+
+    #[test]
+    fn an_export_without_rows_is_valid() {
+        assert_eq!(objects("shape_id,lat2\r\n", ""), [""; 0]);
+        assert_eq!(objects("a,b\n", "--skip-lines 1 --columns x,y"), [""; 0]);
     }
 
     #[test]
@@ -675,6 +720,8 @@ mod tests {
             (b"a,b\n1,2\n3,4,5\n", "", 1, "line 3 has 3 fields"),
             (b"a,b\n1,2\n3,\"4\n5,6\n", "", 1, "line 3 has a quote that is never closed"),
             (b"a,b\n\"1,2\n\"3\",4\n", "", 0, "line 2 has a quoted field with text after"),
+            (b"a,b\n1,first\rsecond, third\n", "", 0, "line 2 has 3 fields"),
+            (b"a,b\rx,y\n", "", 0, "the header has a CR"),
             (b"a,b,a\n1,2,3\n", "", 0, "two columns named \"a\""),
             (b"a,,b\n1,2,3\n", "", 0, "column 2, which has no name"),
             (b"a,b\n1,2\n\xef\xbb\xbfx,a\n", "", 1, "line 3 is a header"),

@@ -1,14 +1,14 @@
 //! Reads input of any length from a file or a pipe, in constant memory.
 //!
 //! A [`Stream`] lets its caller inspect the start of the input, and then add the conversions that
-//! the input needs. No conversion waits for more input while it has output, so a line from a pipe
-//! is available as soon as it arrives.
+//! the input needs. A line from a pipe is available as soon as its LF arrives.
 
+use super::line_endings::LineEndings;
 use super::marks::MARK;
 use encoding_rs::{DecoderResult, Encoding, UTF_8};
 use flate2::read::MultiGzDecoder;
 use std::fs::File;
-use std::io::{self, BufRead as _, Cursor, Read};
+use std::io::{self, Cursor, Read};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -144,20 +144,12 @@ impl Stream {
         }))
     }
 
-    /// Converts each CR that is not part of a CRLF to LF. A CR waits for the byte after it.
-    pub(super) fn convert_carriage_returns(self) -> Self {
-        let mut is_held = false;
-        self.convert(move |mut input, output| {
-            loop {
-                if is_held {
-                    output.push(if input.starts_with(b"\n") { b'\r' } else { b'\n' });
-                }
-                input.read_until(b'\r', output).expect("a slice can be read");
-                is_held = output.pop_if(|byte| *byte == b'\r').is_some();
-                if input.is_empty() {
-                    return None;
-                }
-            }
+    /// Converts CR line endings to LF if the input has no LF. See [`LineEndings`].
+    pub(super) fn convert_line_endings(self, has_quotes: bool) -> Self {
+        let mut endings = LineEndings::new(has_quotes);
+        self.convert(move |input, output| {
+            endings.copy(input, output);
+            None
         })
     }
 
@@ -264,7 +256,11 @@ mod tests {
         let declared = declared.map(|label| Encoding::for_label(label.as_bytes()).unwrap());
         let stream = Stream::new(Trickle(Cursor::new(bytes.to_vec())));
         let mut text = Vec::new();
-        stream.decompress()?.decode(declared)?.convert_carriage_returns().read_to_end(&mut text)?;
+        stream
+            .decompress()?
+            .decode(declared)?
+            .convert_line_endings(false)
+            .read_to_end(&mut text)?;
         Ok(text)
     }
 
