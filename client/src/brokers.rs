@@ -60,6 +60,7 @@ pub struct BalanceReport {
     /// The moves that were started, or would be in a dry run.
     pub moves: Vec<PlannedMove>,
     /// The reasons why further moves cannot start.
+    #[serde(default)]
     pub obstacles: Vec<String>,
 }
 

@@ -137,12 +137,9 @@ impl Client {
     async fn verify(&self, broker: &str, mut deadline: Instant) -> Result<Verdict, Error> {
         let is_given = self.identity.is_given(broker);
         if self.identity.known.lock().id.is_none() {
-            // No cluster has answered yet, so the first of the user's addresses decides.
-            if is_given {
-                return Ok(Verdict::Same);
-            }
-            let reason = format!("{broker} cannot be verified: the cluster's id is unknown");
-            return Err(Error::NotSent(reason.into()));
+            // No cluster has answered yet, so every address is one of the user's, and the first to
+            // answer decides.
+            return Ok(Verdict::Same);
         }
         if !is_given {
             deadline = deadline.min(Instant::now() + VERIFY_TIMEOUT.max(self.probe_timeout));

@@ -227,9 +227,23 @@ export class Client {
    * @param {GroupOptions} options */
   async transform(group, topics, convert, options = {}) {
     await this.#runMember(group, topics, options, async (records, commit) => {
-      const output = []
-      for (const record of records) output.push(await convert(record))
-      await this.transact(output.flat(), { group, ...commit })
+      let part = []
+      const written = new Set()
+      for (const [index, record] of records.entries()) {
+        let output = await convert(record)
+        if (output.some(it => ('if_match' in it || 'if_none_match' in it) && written.has(keyOf(it)))) {
+          // The condition was read before the earlier write, so store that and convert again.
+          await this.transact(part, { group, ...commitOfPart(commit, records.slice(0, index)) })
+          part = []
+          written.clear()
+          output = await convert(record)
+        }
+        for (const it of output) {
+          part.push(it)
+          written.add(keyOf(it))
+        }
+      }
+      await this.transact(part, { group, ...commit })
     })
   }
 
@@ -561,6 +575,24 @@ function failure(status, body) {
 function commitOf(memberId, { generation, partitions }) {
   const offsets = partitions.map(({ topic, topic_id, partition, next_offset: offset }) => ({ topic, topic_id, partition, offset }))
   return { member_id: memberId, generation, offsets }
+}
+
+/** Returns the fields that commit only the first `records` of a poll.
+ * @param {any} commit @param {Received[]} records */
+function commitOfPart(commit, records) {
+  const ends = new Map(records.map(({ topic, partition, offset }) => [`${partition} ${topic}`, offset + 1]))
+  /** @type {any[]} */
+  const offsets = commit.offsets
+  const moved = offsets.map(it => ({ ...it, offset: ends.get(`${it.partition} ${it.topic}`) }))
+  return { ...commit, offsets: moved.filter(it => it.offset) }
+}
+
+/** Returns a record's topic and key, in a form in which equal keys are equal.
+ * @param {NewRecord} record */
+function keyOf({ topic, key }) {
+  /** @param {string} _ @param {any} value */
+  const sorted = (_, value) => (value?.constructor === Object ? Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1))) : value)
+  return `${topic} ${base64url(typeof key === 'string' || key instanceof Uint8Array ? key : JSON.stringify(key ?? null, sorted))}`
 }
 
 /** @param {string} json */

@@ -245,7 +245,17 @@ class Client:
         """Stores the output of each record exactly once, although `convert` may see it again."""
 
         def process(records: list[Record], commit: dict[str, object]) -> None:
-            self.transact([new for record in records for new in convert(record)], group=group, **commit)
+            part: list[NewRecord] = []
+            written: set[tuple[str | None, bytes]] = set()
+            for index, record in enumerate(records):
+                output = list(convert(record))
+                if any(new.keys() & {"if_match", "if_none_match"} and _key_of(new) in written for new in output):
+                    # The condition was read before the earlier write, so store that and convert again.
+                    self.transact(part, group=group, **_commit_of_part(commit, records[:index]))
+                    part, written, output = [], set(), list(convert(record))
+                part += output
+                written.update(map(_key_of, output))
+            self.transact(part, group=group, **commit)
 
         self._run_member(group, topics, process, options)
 
@@ -569,6 +579,21 @@ def _commit(member_id: str, page: Any) -> dict[str, object]:
         for p in page["partitions"]
     ]
     return {"member_id": member_id, "generation": page["generation"], "offsets": offsets}
+
+
+def _commit_of_part(commit: dict[str, Any], records: list[Record]) -> dict[str, object]:
+    """Returns the fields that commit only the first `records` of a poll."""
+    ends = {(record["topic"], record["partition"]): record["offset"] + 1 for record in records}
+    offsets = [{**p, "offset": end} for p in commit["offsets"] if (end := ends.get((p["topic"], p["partition"])))]
+    return {**commit, "offsets": offsets}
+
+
+def _key_of(record: NewRecord) -> tuple[str | None, bytes]:
+    """Returns a record's topic and key, in a form in which equal keys are equal."""
+    key = record.get("key")
+    if not isinstance(key, str | bytes):
+        key = json.dumps(key, ensure_ascii=False, separators=(",", ":"), sort_keys=True)
+    return record.get("topic"), key.encode() if isinstance(key, str) else key
 
 
 def _json(value: object) -> bytes:

@@ -23,8 +23,8 @@ pub struct Impact {
 pub struct Loss {
     /// What is lost.
     pub kind: LossKind,
-    /// The topic in which it is lost. Null if it is hidden from the caller, or if the loss is the sum
-    /// of all topics of a group.
+    /// The topic in which it is lost. Null if it is hidden from the caller, or if the loss is the
+    /// sum of all topics of a group.
     pub topic: Option<String>,
     /// The queue or consumer group that loses it. Null if the loss is the topic's own, or if it is
     /// the sum of readers that are unknown, hidden from the caller or too many to list.

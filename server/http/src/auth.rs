@@ -102,6 +102,14 @@ impl RequestPrincipal {
         topics.all(|(name, _)| self.sees(ResourceKind::Topic, name.as_str()))
     }
 
+    /// Checks that the caller may make a write conditional, which reveals the state of a key.
+    pub(super) fn check_condition(&self, topic: &TopicName) -> Result<(), Error> {
+        self.check_topic(Operation::Read, topic.as_str()).map_err(|refusal| {
+            let message = format!("{refusal}, which a condition on a key needs");
+            Error { message, ..refusal }
+        })
+    }
+
     /// Returns a queue if the caller may read all of its topics.
     pub(super) fn readable_queue(
         &self,

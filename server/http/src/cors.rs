@@ -3,7 +3,8 @@
 //!
 //! | request | read-only | with side effects |
 //! |---|---|---|
-//! | not from a browser: none of the three headers | accepted | accepted |
+//! | none of the three headers, and not from a browser | accepted | accepted |
+//! | none of them, and a GET that accepts HTML or has a browser's `User-Agent` | accepted | 403 |
 //! | `Sec-Fetch-Site: same-origin` or `none` | accepted | accepted |
 //! | any other `Sec-Fetch-Site`, or without it a foreign `Origin` | accepted, but unreadable by the page | 403 |
 //! | neither header, and a foreign `Referer` | accepted, but unreadable by the page | 403 |
@@ -11,10 +12,11 @@
 //!
 //! Every method except GET, HEAD and OPTIONS has side effects, as do the GETs that advance a
 //! consumer. Browsers send `Sec-Fetch-Site` only over HTTPS and to localhost. Elsewhere the check
-//! falls back to `Origin` and `Referer`.
+//! falls back to `Origin` and `Referer`, both of which a page can suppress in a GET.
 
 use super::host::HostPolicy;
 use super::origin::BaseUrl;
+use crate::codec::media;
 use axum::body::Body;
 use axum::extract::{MatchedPath, Request};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
@@ -191,7 +193,7 @@ fn cross_origin_header(request: &Request) -> Option<String> {
     let (name, value) = match (origin, headers.get(header::REFERER)) {
         (Some(origin), _) => ("Origin", origin),
         (None, Some(referer)) => ("Referer", referer),
-        (None, None) => return None,
+        (None, None) => return anonymous_browser_header(request),
     };
     let text = value.to_str().unwrap_or("");
     let authority = text.split_once("://").map(|(_, rest)| rest.split('/').next().unwrap_or(rest));
@@ -200,6 +202,24 @@ fn cross_origin_header(request: &Request) -> Option<String> {
             .any(|is_same_origin| is_same_origin.eq_ignore_ascii_case(authority))
     });
     (!is_same_origin).then(|| format!("{name} {}", quote_header(Some(value))))
+}
+
+/// Returns the header that shows a GET to come from a browser, which has not said for which page.
+/// A browser adds `Origin` to every other method. A ticket is no excuse, because a page can make
+/// the unsigned kind that an unsecured node accepts.
+fn anonymous_browser_header(request: &Request) -> Option<String> {
+    let (method, headers) = (request.method(), request.headers());
+    if !method.is_safe() {
+        return None;
+    }
+    // PowerShell also begins with `Mozilla/`, but only a browser names its engine.
+    let agent = headers.get(header::USER_AGENT);
+    let names_engine = |text: &str| text.contains("Gecko") || text.contains("Trident/");
+    if agent.is_some_and(|agent| names_engine(&String::from_utf8_lossy(agent.as_bytes()))) {
+        return Some(format!("User-Agent {} without Origin or Referer", quote_header(agent)));
+    }
+    media::accepts_explicitly(headers, "text/html")
+        .then(|| "Accept text/html without Origin or Referer".to_owned())
 }
 
 fn quote_header(value: Option<&HeaderValue>) -> String {

@@ -3,7 +3,8 @@
 //! | request | result |
 //! |---|---|
 //! | HTTP/1.1 or 2 without a host, two `Host` fields, an invalid one, or a different `:authority` | 400 |
-//! | an IP address, `localhost` or one of its subdomains, a host name of the node | accepted |
+//! | `0.0.0.0`, `::`, or a loopback address that is mapped into IPv6 | 421 |
+//! | any other IP address, `localhost` or one of its subdomains, a host name of the node | accepted |
 //! | any other name | 421 |
 //!
 //! This check defends against DNS rebinding. If `evil.example` resolves to this machine, the
@@ -77,7 +78,15 @@ impl HostPolicy {
         }
         let host = authority.host();
         let name = host.trim_end_matches('.').to_ascii_lowercase();
-        if is_ip_address(host)
+        let address = parse_ip_address(host);
+        if address.is_some_and(is_disguised_loopback) {
+            let message = format!(
+                "this node does not serve host {host}, through which any web page could reach it; \
+                 use localhost or another address of the node"
+            );
+            return Err(Error::new(ErrorKind::WrongHost, message));
+        }
+        if address.is_some()
             || name == "localhost"
             || name.ends_with(".localhost")
             || self.hosts.iter().any(|allowed| allowed.matches(&name))
@@ -108,11 +117,18 @@ pub(super) fn parse_host(value: &[u8]) -> Result<Authority, Error> {
     Ok(authority)
 }
 
-fn is_ip_address(host: &str) -> bool {
+fn parse_ip_address(host: &str) -> Option<IpAddr> {
     match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
-        Some(inner) => inner.parse::<Ipv6Addr>().is_ok(),
-        None => host.parse::<IpAddr>().is_ok(),
+        Some(inner) => inner.parse::<Ipv6Addr>().ok().map(IpAddr::V6),
+        None => host.parse().ok(),
     }
+}
+
+/// Returns whether an address reaches this machine, although browsers do not treat it as local.
+/// They then omit `Sec-Fetch-Site`, which shows that a request comes from another site.
+fn is_disguised_loopback(address: IpAddr) -> bool {
+    let plain = address.to_canonical();
+    plain.is_unspecified() || (plain != address && plain.is_loopback())
 }
 
 #[cfg(test)]

@@ -85,6 +85,10 @@ const roles = {
   },
   consume: () => client.consume(`${name}-consume`, [name], handle, group),
   transform: () => client.transform(`${name}-transform`, [name], handle, group),
+  count: () => client.transform(`${name}-transform`, [name], async () => {
+    const current = await client.get(`${name}-out`, 'count')
+    return [{ topic: `${name}-out`, key: 'count', value: String(Number(current?.value ?? 0) + 1), if_match: current?.version }]
+  }, group),
   work: () => client.work(name, handle, { signal: stop.signal, lockMs: settings.lock_ms }),
 }
 

@@ -85,19 +85,26 @@ def use_keys():
     assert mismatch(client.append_to_partition, settings["empty"], 0, [{"value": "refused"}], if_match=0) == "1"
 
 
+def count(_record):
+    current = client.get(f"{name}-out", "count") or {"value": "0", "version": None}
+    return [{"topic": f"{name}-out", "key": "count", "value": str(int(current["value"]) + 1), "if_match": current["version"]}]
+
+
 try:
     match settings["role"]:
         case "produce":
             with producer:
-                for count, line in enumerate(sys.stdin, 1):
+                for sent, line in enumerate(sys.stdin, 1):
                     producer.send(json.loads(line))
-                    report(buffered=count - producer.acknowledged)
+                    report(buffered=sent - producer.acknowledged)
         case "transact":
             client.transact(map(json.loads, sys.stdin))
         case "consume":
             client.consume(f"{name}-consume", [name], handle, **group)
         case "transform":
             client.transform(f"{name}-transform", [name], handle, **group)
+        case "count":
+            client.transform(f"{name}-transform", [name], count, **group)
         case "keys":
             use_keys()
         case "follow":

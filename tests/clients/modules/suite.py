@@ -353,6 +353,14 @@ def keys_are_read_written_and_followed(cluster):
         assert_equal(prefixed.finish().events("seen"), [*values, "sibling"])
 
 
+def a_conditional_counter_counts_every_record(cluster):
+    name = create_topics(cluster, 3)
+    cluster.api("POST", f"/v1/topics/{name}/records", {"records": keyed(map(str, range(100)))})
+    with App(cluster.urls, "count", name) as app:
+        await_finished(cluster, app, name, "transform", 100)
+    assert_equal(cluster.api("GET", f"/v1/topics/{name}-out/keys/count")["value"], "100")
+
+
 def the_bank_keeps_its_books_under_chaos(cluster):
     program = [sys.executable, "-BS", str(ROOT / "examples/python/bank.py")]
     bank = ["env", f"OTTLA_URLS={','.join(cluster.urls)}", *program]
@@ -453,6 +461,7 @@ STEPS = [
     a_recreated_topic_is_read_from_its_start,
     missed_records_are_reported_once,
     keys_are_read_written_and_followed,
+    a_conditional_counter_counts_every_record,
     applications_survive_the_loss_of_each_node,
     a_partial_batch_is_completed,
     each_login_works_over_tls,

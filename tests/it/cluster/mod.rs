@@ -17,5 +17,6 @@ pub mod slow_nodes;
 mod stale_metadata;
 mod stalls;
 pub mod start_stop;
+mod unconfirmed;
 pub mod upgrade;
 mod what_if;

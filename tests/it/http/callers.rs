@@ -79,13 +79,18 @@ async fn a_node_rejects_requests_for_unknown_host_names() {
         ("10.0.0.1:8080", 200),
         ("localhost:3000", 200),
         ("rebound.evil.example", 421),
+        ("0.0.0.0:8080", 421),
+        ("[::ffff:127.0.0.1]:8080", 421),
     ] {
         let response = client.get("/v1/topics").header("host", host).send().await.unwrap();
         assert_eq!(response.status().as_u16(), expected, "{host}");
         if expected == 421 {
             let body: Value = response.json().await.unwrap();
             assert_eq!(body["error_code"], ErrorKind::WrongHost.row().code);
-            assert!(body["message"].as_str().unwrap().contains(host), "{body}");
+            assert!(
+                body["message"].as_str().unwrap().contains(host.trim_end_matches(":8080")),
+                "{body}"
+            );
         }
     }
     cluster.stop().await;
@@ -114,6 +119,15 @@ async fn a_cross_origin_request_cannot_change_state() {
         (Method::GET, "/consumers/c/instances/i/records"),
         (Method::HEAD, "/consumers/c/instances/i/records/"),
     ];
+    // A page can suppress those headers when it navigates.
+    for (name, value) in
+        [("accept", "text/html,*/*"), ("user-agent", "Mozilla/5.0 (KHTML, like Gecko)")]
+    {
+        for (method, path) in changes.iter().filter(|(method, _)| method.is_safe()) {
+            let response = client.request(method.clone(), path).header(name, value).send().await;
+            assert_eq!(response.unwrap().status(), StatusCode::FORBIDDEN, "{name}: {path}");
+        }
+    }
     for (name, value) in cross_origin {
         for (method, path) in &changes {
             let response = client.request(method.clone(), path).header(name, value).send().await;

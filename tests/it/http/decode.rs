@@ -238,7 +238,7 @@ async fn every_read_path_decodes_records_with_their_schemas() {
     }
 
     let text = "\"ada\" {\"id\":17,\"tea\":\"SENCHA\"}\n plain\n \0\0\0\0c?\n null\n";
-    for group in [&[][..], &["-g", "cli"]] {
+    for group in [&[][..], &["-g", "cli", "--at-most-once"]] {
         let args = [&["consume", "t", "--decode", "-n", "4", "-f", "%k %v\n"], group].concat();
         let (code, stdout, stderr) = node.run_cli(&args).await;
         assert_eq!((code, stdout.as_str()), (0, text), "{stderr}");

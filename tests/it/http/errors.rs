@@ -31,6 +31,16 @@ const TRIGGERED_ELSEWHERE: &[(ErrorKind, &str, &str)] = &[
         "an_authenticated_user_is_authorized_according_to_the_acls",
     ),
     (
+        ErrorKind::UnknownCoding,
+        "tests/it/http/contracts.rs",
+        "a_key_honours_or_refuses_each_header",
+    ),
+    (
+        ErrorKind::LockLost,
+        "tests/it/queues/delivery.rs",
+        "a_postponed_job_keeps_its_deliveries_and_loses_its_lock",
+    ),
+    (
         ErrorKind::UnknownKey,
         "tests/it/http/keys.rs",
         "a_write_takes_effect_only_if_its_condition_holds",

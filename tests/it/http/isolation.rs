@@ -69,7 +69,8 @@ async fn every_read_ends_where_its_isolation_says() {
         let tail = client.request(Method::HEAD, &format!("/v1/topics/t/partitions/0?{query}"));
         let tail = tail.send().await.unwrap();
         let headers = ["next-offset", "last-stable-offset", "etag"].map(|name| header(&tail, name));
-        assert_eq!(headers, [end.to_string().as_str(), "3", "\"4\""]);
+        let tag = format!("\"4.0.{}\"", header(&tail, "topic-id"));
+        assert_eq!(headers, [end.to_string().as_str(), "3", &tag]);
     }
     assert!(etags[0] == etags[1] && etags[0] != etags[2], "{etags:?}");
     assert_eq!(send(client.get(&format!("{RECORDS}?isolation=dirty"))).await.0, 400);

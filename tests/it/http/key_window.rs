@@ -96,7 +96,12 @@ async fn a_key_outlasts_the_table_a_trim_a_restart_and_a_move() {
     // The new replica starts from a snapshot.
     let (client, target) = (cluster.client(first), json!([2 - first]));
     let moved = json!({ "topic": "t", "partition": 0, "replicas": target });
-    client.call("POST /v1/moves", &json!({ "partitions": [moved] })).await;
+    // A busy machine can make the target count as slow for a while.
+    eventually("the move starts", async || {
+        let request = client.line("POST /v1/moves", &json!({ "partitions": [moved] }));
+        request.send().await.unwrap().status().is_success().then_some(())
+    })
+    .await;
     eventually("the move ends", async || (replicas(&client).await == target).then_some(())).await;
     recognizes(cluster.client(first), "after a move").await;
     assert_eq!(offset_of(&client, RECORDS, KEYS).await, u64::from(KEYS));

@@ -130,7 +130,7 @@ async fn a_write_takes_effect_only_if_its_condition_holds() {
     let conditional =
         |field: Value| json!({ "records": [{ "topic": "t", "key": "a", "if_match": field }] });
     for request in [
-        put(&client, "a", "x").header("if-match", "\"41\""),
+        put(&client, "a", "x").header("if-match", "41"),
         put(&client, "a", "x").header("if-none-match", &third),
         put(&client, "a", "x").header("record-key", "b"),
         put(&client, &"k".repeat(4097), "x"),

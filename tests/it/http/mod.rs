@@ -3,6 +3,7 @@
 pub mod callers;
 pub mod console;
 pub mod consumers_v2;
+mod contracts;
 pub mod counts;
 pub mod decode;
 pub mod defaults;

@@ -37,8 +37,11 @@ async fn records_round_trip_in_every_produce_format() {
     ];
     let mut next = 0;
     for (media, body, count) in cases {
-        let response = client.post(path, media, body).header("record-key", "rk");
-        let response = response.header("record-header-trace", "abc").send().await.unwrap();
+        let mut request = client.post(path, media, body);
+        if media == "application/octet-stream" {
+            request = request.header("record-key", "rk").header("record-header-trace", "abc");
+        }
+        let response = request.send().await.unwrap();
         assert_eq!(response.status(), StatusCode::OK, "{media}");
         assert_eq!(header(&response, "durability"), "quorum-fsync");
         assert!(header(&response, "leader").starts_with("1; url=\"http://127.0.0.1:"));
@@ -225,7 +228,8 @@ async fn an_append_can_depend_on_the_end_of_the_log() {
     let path = "/v1/topics/t/partitions/0/records";
     let tail = || client.request(Method::HEAD, "/v1/topics/t/partitions/0").send();
     let mut etag = header(&tail().await.unwrap(), "etag");
-    assert_eq!(etag, "\"-1\"");
+    let id = header(&tail().await.unwrap(), "topic-id");
+    assert_eq!(etag, format!("\"-1.0.{id}\""));
     for offset in 0..3_u64 {
         let append = || {
             let request = client.post(path, "application/octet-stream", "x");
@@ -236,7 +240,7 @@ async fn an_append_can_depend_on_the_end_of_the_log() {
         assert_eq!(repeated.status(), StatusCode::PRECONDITION_FAILED);
         assert_eq!(header(&repeated, "high-watermark"), (offset + 1).to_string());
         etag = header(&tail().await.unwrap(), "etag");
-        assert_eq!(etag, format!("\"{offset}\""));
+        assert_eq!(etag, format!("\"{offset}.0.{id}\""));
     }
     cluster.stop().await;
 }

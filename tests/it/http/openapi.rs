@@ -121,10 +121,11 @@ async fn every_write_evaluates_a_precondition_or_refuses_it() {
         if matches!(method.as_str(), "get" | "head") && !is_poll {
             continue;
         }
-        let line =
-            format!("{} {}?partition=0", method.to_uppercase(), parameter.replace_all(&path, "0"));
         let is_key = path.contains("{key}");
-        let has_body = !(is_key && method == "delete");
+        let query = if path.ends_with("{topic}/records") { "?partition=0" } else { "" };
+        let line =
+            format!("{} {}{query}", method.to_uppercase(), parameter.replace_all(&path, "0"));
+        let has_body = operation["requestBody"].is_object();
         let body = if has_body { json!({"records": [{"value": "v"}]}) } else { Value::Null };
         for (name, value) in [
             ("If-Match", if is_key { "\"00000000.0.999\"" } else { "\"999\"" }),

@@ -138,9 +138,11 @@ async fn requests_with_offsets_of_the_old_topic_are_refused() {
         assert!(status == 404 && error.to_string().contains("recreated"), "{line}: {error}");
     }
     assert_eq!(values(&poll().await)[0], "100");
-    for (query, status) in [(&*format!("topic_id={id}"), 404), ("", 200)] {
+    for (query, tag, status) in
+        [(&*format!("topic_id={id}"), "\"4\"", 404), ("", &etag, 404), ("", "\"4\"", 200)]
+    {
         let append = client.post(&format!("{PARTITION}?{query}"), "application/octet-stream", "v");
-        assert_eq!(send(append.header("if-match", &etag)).await.0, status);
+        assert_eq!(send(append.header("if-match", tag)).await.0, status);
     }
     cluster.stop().await;
 }

@@ -130,3 +130,22 @@ async fn a_long_poll_ends_with_a_release_a_shutdown_or_the_deletion_of_its_queue
     assert_eq!(poll.await.unwrap().1["error_code"], ErrorKind::UnknownQueue.row().code);
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_postponed_job_keeps_its_deliveries_and_loses_its_lock() {
+    let (cluster, worker) = start_with_queue(json!({ "deliveries_max": 2 })).await;
+    worker.enqueue(&["limited"]).await;
+    let mut postponed = Vec::new();
+    for delay_ms in [1, 1, 1, 3_600_000] {
+        postponed = worker.receive(1).await;
+        assert_eq!(postponed[0]["delivery_count"], 1);
+        let fields = json!({ "count_delivery": false, "delay_ms": delay_ms });
+        worker.settle_with("release", &postponed, fields).await;
+    }
+    worker.assert_nothing_to_receive().await;
+    let extension = json!({ "receipts": [postponed[0]["receipt"]] });
+    let (status, error) = worker.try_call("POST queues/q/extend", extension).await;
+    assert_eq!((status, &error["error_code"]), (409, &json!(40912)), "{error}");
+    assert_eq!(error["results"], json!(["lock_lost"]));
+    cluster.stop().await;
+}

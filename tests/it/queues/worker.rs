@@ -111,7 +111,7 @@ impl Worker {
     pub async fn try_settle(&self, decision: &str, records: &[Value], mut fields: Value) -> Value {
         fields["receipts"] = each(records, "receipt");
         let request = self.0.line(&format!("POST /v1/queues/q/{decision}"), &fields);
-        let (status, mut body) = crate::harness::http::send(request).await;
+        let (status, mut body) = send(request).await;
         // Only an extension reports in its status that it has failed.
         let results = body["results"].take();
         let has_failed = results.as_array().is_none_or(|all| all.iter().any(|it| it != "ok"));

@@ -14,7 +14,7 @@ async fn subjects_are_registered_read_and_deleted() {
     assert_eq!(register(&site, "a%2Fb", ORDER).await, 1);
     let reference = json!([{"name": "Order", "subject": "a/b", "version": 1}]);
     let list = r#"{"type":"array","items":"Order"}"#;
-    let body = json!({"schema": list, "references": reference, "metadata": null, "unknown": 1});
+    let body = json!({"schema": list, "references": reference, "metadata": null, "ruleSet": null, "unknown": null});
     let registered = site.call("POST /subjects/s/versions", body.clone()).await;
     let guid = &registered["guid"];
     assert_eq!(registered, json!({"id": 2, "version": 1, "guid": guid}));

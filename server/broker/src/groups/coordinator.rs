@@ -5,7 +5,7 @@
 
 use super::ConsumerGroups;
 use super::classic::ClassicGroups;
-use super::unused_starts::ExpectedGrowth;
+use super::expected_growth::ExpectedGrowth;
 use crate::routing::METADATA_TIMEOUT;
 use crate::routing::{NotServed, Target};
 use futures::StreamExt;

@@ -27,6 +27,7 @@ mod classic_store;
 mod coordinator;
 mod delivery_outcome;
 mod describe;
+mod expected_growth;
 mod gaps;
 mod origin;
 mod partition_commits;

@@ -15,6 +15,7 @@ use super::request::{AT_MOST_ONCE, AUTO_COMMIT, reset_policy, starts_at_latest};
 use crate::routing::{Call, NotServed, Serve, Target};
 use protocol::{TopicName, TopicPartition};
 use raft::Offset;
+use server_core::coordinator::DeliveryStanding;
 use server_core::coordinator::fencing::FencingCommand;
 use server_core::coordinator::{
     Applied, Command, CommitRule, Committed, Committer, Delivery, Denied, Group, GroupName, Groups,
@@ -516,9 +517,40 @@ impl GroupCallContext<'_> {
         let spec = group.member(member)?.spec();
         let owned = group.member(member)?.owned();
         let topics = self.topic_ids(owned);
+        let named = match *received {
+            Received::NOTHING | Received::Answer { arrived: false, .. } | Received::Untold => None,
+            Received::Named(number) | Received::Answer { number, arrived: true } => Some(number),
+        };
+        let standing = named
+            .map(|it| self.with_reader(term, spec, |reader| reader.deliveries.standing_of(it)));
+        let is_named = matches!(received, Received::Named(_));
+        let refusal = |reason: &str| {
+            let message = format!("nothing was committed, because {reason}; join the group again");
+            Err(Error::new(ErrorKind::UnknownMember, message).into())
+        };
+        let has_polled = self.with_reader(term, spec, |reader| reader.polled_at_ms.is_some());
+        match standing {
+            Some(DeliveryStanding::NeverIssued) if is_named => {
+                return refusal(&format!("member {member} has had no such delivery"));
+            }
+            // A node's report may be of an older poll than the last, which another node has served.
+            Some(DeliveryStanding::Forgotten) if is_named || !has_polled => {
+                // Remove the member, so that a client that joins under a new id gets its
+                // partitions.
+                let (group, at_ms) = (self.name.clone(), now_ms());
+                self.context
+                    .execute(&Command::Leave { group, member: member.clone(), at_ms })
+                    .await?;
+                return refusal("the coordinator has restarted or has repeated that delivery");
+            }
+            Some(_) | None => {}
+        }
         let settled = self.with_reader(term, spec, |reader| {
             reader.deliveries.update_topic_ids(topics);
             reader.deliveries.retain_owned(owned);
+            if is_named && standing == Some(DeliveryStanding::Confirmed) {
+                return Ok(false);
+            }
             reader.deliveries.settle(*received)
         });
         if let Err(unsettled) = settled {

@@ -43,6 +43,12 @@ pub struct Deliveries {
     positions: BTreeMap<TopicPartition, u64>,
     /// The number of the last delivery.
     number: u64,
+    /// The number that precedes this member's first delivery from this leader.
+    first: u64,
+    /// The number of the last delivery that the member has confirmed, or `first`.
+    confirmed: u64,
+    /// The number of the last delivery that was given up for lost, or 0.
+    lost: u64,
     /// The first offset of the last delivery in each partition that it advanced. Empty once the
     /// delivery is settled.
     unconfirmed: BTreeMap<TopicPartition, u64>,
@@ -78,6 +84,18 @@ pub enum Received {
     },
     /// No report is available.
     Untold,
+}
+
+/// What the leader knows of a delivery that a commit names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DeliveryStanding {
+    /// The commit confirms it, unless that has happened before.
+    Latest,
+    /// A later poll has confirmed it. The commit must leave that poll's delivery open.
+    Confirmed,
+    /// Its offsets are unknown, because another leader made it or it was given up for lost.
+    Forgotten,
+    NeverIssued,
 }
 
 /// A delivery whose outcome is unknown and must be queried from the node that sent it.
@@ -148,6 +166,9 @@ impl Deliveries {
         Self {
             positions: BTreeMap::new(),
             number: first,
+            first,
+            confirmed: first,
+            lost: 0,
             unconfirmed: BTreeMap::new(),
             received: BTreeMap::new(),
             rewound: Partitions::new(),
@@ -173,7 +194,9 @@ impl Deliveries {
                 return Err(Unsettled { number: self.number, by: self.sender });
             }
         };
-        if !arrived {
+        if arrived {
+            self.confirmed = self.number;
+        } else {
             self.roll_back();
         }
         for tp in std::mem::take(&mut self.unconfirmed).into_keys() {
@@ -182,6 +205,21 @@ impl Deliveries {
             }
         }
         Ok(true)
+    }
+
+    /// Returns what a commit of the records up to a delivery can do.
+    pub fn standing_of(&self, number: u64) -> DeliveryStanding {
+        let was_issued = (NUMBERS_PER_TERM..=self.number).contains(&number);
+        let is_forgotten = number < self.first || (number <= self.lost && number != self.confirmed);
+        if !was_issued {
+            DeliveryStanding::NeverIssued
+        } else if is_forgotten {
+            DeliveryStanding::Forgotten
+        } else if number == self.number {
+            DeliveryStanding::Latest
+        } else {
+            DeliveryStanding::Confirmed
+        }
     }
 
     /// Settles the last delivery at the start of a poll, and returns whether there was one to
@@ -213,6 +251,9 @@ impl Deliveries {
 
     /// Moves the positions back to where the unconfirmed delivery began.
     fn roll_back(&mut self) {
+        if !self.unconfirmed.is_empty() {
+            self.lost = self.number;
+        }
         self.positions.append(&mut self.unconfirmed);
     }
 

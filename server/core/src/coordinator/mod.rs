@@ -62,7 +62,7 @@ pub use applied::{Applied, ApplyResult};
 pub use classic::{ClassicGroup, ClassicMember, ClassicState, Rebalancer};
 pub use clock::{Moment, SessionClock};
 pub use command::{Command, Orphan};
-pub use deliveries::{Advance, Denied, PollStart, Received, Unsettled};
+pub use deliveries::{Advance, DeliveryStanding, Denied, PollStart, Received, Unsettled};
 pub use group::{Group, GroupState, HeartbeatOutcome};
 pub use groups::Groups;
 pub use leadership::{Leadership, MemberReader, ORPHANS_MAX};

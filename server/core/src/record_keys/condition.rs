@@ -52,6 +52,9 @@ pub struct KeyPlacement {
 }
 
 impl KeyVersion {
+    /// A version that no record has.
+    pub const NONE: Self = Self { tag: 0, partition: u32::MAX, offset: 0 };
+
     pub fn new(topic: Uuid, partition: u32, offset: u64) -> Self {
         Self { tag: topic.as_fields().0, partition, offset }
     }
@@ -69,8 +72,9 @@ impl FromStr for KeyVersion {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
+        // A script that takes the version from a weak tag may have removed only its quotes.
         let tag = text.strip_prefix("W/").unwrap_or(text);
-        let bare = tag.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(text);
+        let bare = tag.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(tag);
         let parse = || {
             let (tag, rest) = bare.split_once('.')?;
             let (partition, offset) = rest.split_once('.')?;

@@ -5,7 +5,6 @@ pub(super) mod document;
 
 use crate::derives::IntoParams;
 use axum::extract::{FromRequestParts, Query, RawPathParams};
-use axum::http::Method;
 use axum::http::request::Parts;
 use protocol::{PartitionId, TopicName};
 use serde::de::DeserializeOwned;
@@ -152,9 +151,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for QueryParams<T>
         let Query(value) = Query::try_from_uri(&parts.uri).map_err(|rejection| {
             let text = rejection.body_text();
             let reason = text.trim_start_matches("Failed to deserialize query string: ");
-            let is_misplaced = parts.method == Method::POST && reason.contains("unknown field");
-            let hint = if is_misplaced { "; other options belong in the JSON body" } else { "" };
-            Error::new(ErrorKind::InvalidRequest, format!("query: {reason}{hint}"))
+            Error::new(ErrorKind::InvalidRequest, format!("query: {reason}"))
         })?;
         Ok(Self(value))
     }

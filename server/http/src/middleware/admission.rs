@@ -6,6 +6,7 @@
 
 use super::quota_body::charge_to_quota;
 use crate::auth::{RequestPrincipal, authenticate};
+use crate::codec::key::without_key;
 use crate::codec::media::is_streaming;
 use crate::connection::attributes::ConnectionInfo;
 use crate::extract::NamedPathParams;
@@ -84,7 +85,7 @@ pub(crate) async fn admit(
     let connection = connection.ok_or_else(|| {
         Error::new(ErrorKind::Internal, "the request has no connection information")
     })?;
-    let action = |parts: &Parts| format!("{} {}", parts.method, parts.uri.path());
+    let action = |parts: &Parts| format!("{} {}", parts.method, without_key(parts.uri.path()));
     // Diagnostic requests are allowed with possibly stale ACLs, so that an operator can inspect a
     // failing cluster.
     let freshness = access.check_caught_up();

@@ -5,6 +5,7 @@
 use super::admission;
 use super::body_drain::BodyReadTracker;
 use super::cluster_id::NamedCluster;
+use super::contract;
 use super::event_source::EventSource;
 use super::measure::RequestMeasurement;
 use super::preconditions;
@@ -83,7 +84,7 @@ async fn handle_request(
         None => match admission::admit(state, request).await {
             Ok((request, permit)) => {
                 user = permit.as_ref().map(|permit| permit.user().clone());
-                let handler = pin!(run_handler(&context, request, next));
+                let handler = pin!(run_handler(state, &context, request, next));
                 match permit {
                     Some(permit) => {
                         let (response, busy) =
@@ -136,11 +137,23 @@ async fn handle_request(
     (response, user)
 }
 
-async fn run_handler(context: &ErrorRenderContext, request: Request, next: Next) -> Response {
-    if let Err(error) = preconditions::check(&request) {
-        return error.into_response();
-    }
-    AssertUnwindSafe(next.run(request)).catch_unwind().await.unwrap_or_else(|panic| {
+async fn run_handler(
+    state: &HttpState,
+    context: &ErrorRenderContext,
+    request: Request,
+    next: Next,
+) -> Response {
+    let request = match contract::check(state, request).await {
+        Ok(request) => request,
+        Err(error) => return error.into_response(),
+    };
+    let expected_tags = match preconditions::check(&request) {
+        Ok(tags) => tags,
+        Err(error) => return error.into_response(),
+    };
+    let handled = AssertUnwindSafe(next.run(request)).catch_unwind().await;
+    let handled = handled.map(|response| expected_tags.apply(response));
+    handled.unwrap_or_else(|panic| {
         let reason = panic
             .downcast_ref::<&str>()
             .map(|text| (*text).to_owned())

@@ -1,5 +1,6 @@
 //! Per-stage timing of a request, from its headers to the last byte of its response.
 
+use crate::codec::key::without_key;
 use crate::codec::media::is_streaming;
 use crate::connection::attributes::ConnectionInfo;
 use crate::connection::delivery::DeliveryTracker;
@@ -91,7 +92,7 @@ impl RequestMeasurement {
         RequestView {
             id: text(&self.id),
             name: format!("{} {route}", self.method),
-            request: format!("{} {}", self.method, self.uri.path()),
+            request: format!("{} {}", self.method, without_key(self.uri.path())),
             status: self.status.as_ref().map(StatusCode::as_u16),
             client: self.user_agent.as_ref().map_or_default(text),
             address: self.address,

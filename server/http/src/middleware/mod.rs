@@ -4,6 +4,7 @@
 pub(super) mod admission;
 pub(super) mod body_drain;
 mod cluster_id;
+mod contract;
 pub(super) mod event_source;
 pub(super) mod guard;
 pub(super) mod measure;

@@ -296,6 +296,9 @@ impl TopicAppends<'_, '_, '_> {
                 entry.insert(append)
             }
         };
+        if record.expected.is_some() {
+            self.caller.principal.check_condition(append.topic_name())?;
+        }
         self.conditions.observe(append, record)?;
         encoder.push(&IncomingRecord { expected: None, ..*record }, append)
     }

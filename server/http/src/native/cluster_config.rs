@@ -6,7 +6,6 @@ use super::guard::{GuardParams, Guarded};
 use super::topic::settings_as_strings;
 use crate::auth::RequestPrincipal;
 use crate::codec::strict_json::SettingText;
-use crate::extract::QueryParams;
 use crate::extract::document::JsonBody;
 use crate::response::as_body_error;
 use crate::state::HttpState;

@@ -14,6 +14,7 @@ use server_core::error::{Error, ErrorKind};
 use server_core::fan_out::FanOut;
 use server_core::record_keys::{CONDITIONS_MAX, Expected, KeyPlacement, quote_key};
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use tokio::time::Instant;
 
 /// The maximum number of keys that are looked up for one transaction.
@@ -24,6 +25,8 @@ const LOOKUPS_MAX: usize = 16;
 #[derive(Default)]
 pub(super) struct Conditions {
     topics: BTreeMap<TopicName, BTreeMap<Bytes, WrittenKey>>,
+    /// The keys of the records so far, in the topics with a condition.
+    written: BTreeSet<(TopicName, Bytes)>,
     pass: Pass,
     keys: usize,
     expectations: usize,
@@ -104,10 +107,8 @@ impl Conditions {
                 self.topics.entry(append.topic_name().clone()).or_default();
                 Ok(())
             }
-            Pass::Keys if record.expected.is_some() || record.partition.is_none() => {
-                self.add(append, record)
-            }
-            Pass::Topics | Pass::Keys | Pass::Records => Ok(()),
+            Pass::Keys => self.add(append, record),
+            Pass::Topics | Pass::Records => Ok(()),
         }
     }
 
@@ -116,15 +117,27 @@ impl Conditions {
             return Ok(());
         };
         let key = Bytes::from(record.sorted_key(append).unwrap_or_else(|| key.to_vec()));
+        let is_written = !self.written.insert((append.topic_name().clone(), key.clone()));
+        // A record that names its partition needs no lookup, unless it has a condition.
+        if record.expected.is_none() && record.partition.is_some() {
+            return Ok(());
+        }
         self.keys += usize::from(!keys.contains_key(&key));
         let written = keys.entry(key.clone()).or_default();
         if let Some(expected) = record.expected {
-            self.expectations += usize::from(written.expected.is_none());
-            if *written.expected.get_or_insert(expected) != expected {
-                let message = format!("key {} has two different conditions", quote_key(&key));
+            // A condition refers to the state before the transaction, so this one would pass over
+            // the earlier record, and undo it.
+            if is_written {
+                let message = format!(
+                    "key {} has a condition after an earlier record of the transaction; only its \
+                     first record can have one",
+                    quote_key(&key)
+                );
                 return Err(Error::new(ErrorKind::InvalidRequest, message));
             }
-            written.partition = written.partition.or(record.partition.map(PartitionId));
+            self.expectations += 1;
+            written.expected = Some(expected);
+            written.partition = record.partition.map(PartitionId);
         }
         if self.expectations > CONDITIONS_MAX || self.keys > KEYS_MAX {
             let message = format!(

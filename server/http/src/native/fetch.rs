@@ -8,6 +8,7 @@ use super::event_id::EventId;
 use super::follow::{self, FollowStreamOptions};
 use super::raw_record::render_value;
 use super::redirect;
+use crate::codec::key::entity_tags;
 use crate::codec::media::MediaType;
 use crate::codec::offset;
 use crate::codec::record::native;
@@ -318,11 +319,8 @@ fn preferred_replica(state: &HttpState, node: NodeId) -> Option<(HeaderName, Hea
 /// Adds the `ETag` to a page, and turns it into a 304 if the request's `If-None-Match` has that
 /// tag.
 pub(super) fn with_etag(mut response: Response, etag: &str, headers: &HeaderMap) -> Response {
-    let etag_matches = headers.get(header::IF_NONE_MATCH).and_then(|value| value.to_str().ok());
-    // A proxy that compresses a response weakens its tag.
-    let is_match = |tag: &str| tag == "*" || tag.trim_start_matches("W/") == etag;
-    let etag_matches =
-        etag_matches.is_some_and(|tags| tags.split(',').map(str::trim).any(is_match));
+    let is_match = |tag: &str| tag == "*" || tag == etag.trim_start_matches("W/");
+    let etag_matches = entity_tags(headers, &header::IF_NONE_MATCH).any(is_match);
     if let Ok(etag) = HeaderValue::from_str(etag) {
         response.headers_mut().insert(header::ETAG, etag);
     }

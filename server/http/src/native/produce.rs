@@ -229,7 +229,7 @@ async fn append_records(
     let acks = parse_acks(query.acks.as_deref())?;
     let page = headers.get(header::IF_MATCH).and_then(|tag| PageTag::parse(tag.to_str().ok()?));
     let expected_end = page.map_or_else(|| expected_end(headers), |page| Ok(Some(page.next)))?;
-    if expected_end.is_some() && target.partition.is_none() {
+    if headers.contains_key(header::IF_MATCH) && target.partition.is_none() {
         let message = "If-Match needs a partition: POST to …/partitions/{partition}/records";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
@@ -253,7 +253,7 @@ async fn append_records(
         return Err(recreated(append.topic_name()));
     }
     if let Some(page) = page.filter(|page| Some(page.partition) != target.partition) {
-        let message = format!("If-Match is the tag of a page of partition {}", page.partition);
+        let message = format!("If-Match is a tag of partition {}", page.partition);
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
     let received = body::receive(state, &parts, body).await?;
@@ -360,7 +360,7 @@ pub(super) fn parse_compression(name: Option<&str>) -> Result<Compression, Error
     })
 }
 
-/// The parts of a page's `ETag` that identify the end of the page.
+/// The parts of the `ETag` of a page or a partition that identify its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct PageTag {
     topic: Uuid,
@@ -369,13 +369,22 @@ struct PageTag {
 }
 
 impl PageTag {
-    /// Parses `"ID.PARTITION.FROM-NEXT.…"`, which a compressing proxy may have weakened.
+    /// Parses `"ID.PARTITION.FROM-NEXT.…"` or `"LAST.PARTITION.ID"`, which a compressing proxy may
+    /// have weakened.
     fn parse(text: &str) -> Option<Self> {
-        let mut parts = text.trim().trim_start_matches("W/").strip_prefix('"')?.split('.');
+        let text = text.trim().trim_start_matches("W/").strip_prefix('"')?.strip_suffix('"')?;
+        let mut parts = text.split('.');
+        let first = parts.next()?;
+        let partition = PartitionId(parts.next()?.parse().ok()?);
+        let third = parts.next()?;
+        if let Ok(last) = first.parse::<i64>() {
+            let next = Offset::new(last.checked_add(1)?.try_into().ok()?);
+            return Some(Self { topic: third.parse().ok()?, partition, next });
+        }
         Some(Self {
-            topic: parts.next()?.parse().ok()?,
-            partition: PartitionId(parts.next()?.parse().ok()?),
-            next: Offset::new(parts.next()?.split_once('-')?.1.parse().ok()?),
+            topic: first.parse().ok()?,
+            partition,
+            next: Offset::new(third.split_once('-')?.1.parse().ok()?),
         })
     }
 }
@@ -396,7 +405,7 @@ fn expected_end(headers: &HeaderMap) -> Result<Option<Offset>, Error> {
         .ok_or_else(|| {
             let message = format!(
                 "If-Match {text:?}: expected the last record's offset in quotes (\"-1\" if there is none), \
-                 or the ETag of a page; the version of a key is for …/keys/{{key}}"
+                 or the ETag of the partition or a page; the version of a key is for …/keys/{{key}}"
             );
             Error::new(ErrorKind::InvalidRequest, message)
         })

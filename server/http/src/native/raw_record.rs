@@ -69,7 +69,10 @@ fn add_record_headers(headers: &mut HeaderMap, record: &RecordRef<'_>) {
     for (name, value) in record.headers() {
         let (name, value) = (format!("record-header-{name}"), value.unwrap_or_default());
         let bytes = name.len() + ": ".len() + value.len() + "\r\n".len();
+        // A client would get such a value trimmed, or not at all.
+        let has_edge_space = value.trim_ascii() != value;
         if bytes <= room
+            && !has_edge_space
             && copied < COPIED_HEADERS_MAX
             && let (Ok(name), Ok(value)) =
                 (HeaderName::try_from(name), HeaderValue::from_bytes(value))

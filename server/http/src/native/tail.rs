@@ -1,6 +1,7 @@
 //! `HEAD /v1/topics/{topic}/partitions/{partition}`: a partition's start and end offsets, in
 //! response headers.
 
+use crate::codec::key::add_version;
 use crate::derives::IntoParams;
 use crate::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::records::Incarnation;
@@ -30,10 +31,9 @@ pub(super) struct TailParams {
 
 /// Returns a partition's log start offset, last stable offset and high watermark.
 ///
-/// `ETag` is the last record's offset in quotes ("-1" if there has never been one). Send it as
-/// `If-Match` in a produce request to append only if no other record has been appended since. Here,
-/// the records of open and aborted transactions count, and so does the marker that ends a
-/// transaction.
+/// `ETag` identifies the topic and the partition's last record. Send it as `If-Match` in a produce
+/// request to append only if no other record has been appended since. Here, the records of open and
+/// aborted transactions count, and so does the marker that ends a transaction.
 #[openapi_macros::operation(
     head, path = "/v1/topics/{topic}/partitions/{partition}", tag = "records",
     params(
@@ -66,10 +66,7 @@ pub(super) async fn tail(
     headers.insert("next-offset", stable.end(query.isolation.unwrap_or_default()).into());
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     incarnation.add_header(headers);
-    let last = tail.high_watermark.checked_sub(1);
-    let etag = last.map_or("\"-1\"".to_owned(), |last| format!("\"{last}\""));
-    if let Ok(etag) = HeaderValue::from_str(&etag) {
-        headers.insert(header::ETAG, etag);
-    }
+    let last = i128::from(tail.high_watermark) - 1;
+    add_version(headers, format_args!("{last}.{partition}.{}", incarnation.id));
     Ok(response)
 }

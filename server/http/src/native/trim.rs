@@ -4,7 +4,7 @@ use super::guard::{GuardParams, Guarded};
 use crate::auth::RequestPrincipal;
 use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
-use crate::extract::{PartitionPath, QueryParams, TopicPath};
+use crate::extract::{PartitionPath, TopicPath};
 use crate::records::Incarnation;
 use crate::state::HttpState;
 use axum::Json;

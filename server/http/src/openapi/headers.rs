@@ -55,7 +55,7 @@ const RAW_RECORD: &[Header] = &[
 ];
 const TAIL: &[Header] = &[
     number("Next-Offset", "The offset at which a fetch from `latest` starts"),
-    text("ETag", "The last record's offset, quoted"),
+    text("ETag", "The end of the log, for `If-Match`: `\"LAST_OFFSET.PARTITION.TOPIC_ID\"`"),
 ];
 const VERSION: &[Header] = &[text("ETag", "The version of the key, if it has a record")];
 const NEXT_OFFSETS: &[Header] = &[text("Next-Offsets", "The `offsets` of the next fetch")];
@@ -90,6 +90,7 @@ const RAW_RECORD_REQUEST: &[Header] = &[
     text("Record-Key", "For a raw value: the key. `Record-Header-NAME` adds a record header"),
     text("Record-Key-Encoding", "The encoding of `Record-Key`: `utf8` (default) or `base64`"),
     text("Record-Timestamp", "For a raw value: milliseconds since the Unix epoch, or RFC 3339"),
+    text("Record-Tombstone", "For an empty raw value: `true` makes it null"),
 ];
 
 const FETCH: &str = "GET /v1/topics/{topic}/partitions/{partition}/records";
@@ -138,7 +139,10 @@ fn of_response(route: &str, status: &str) -> Headers {
 fn of_request(route: &str) -> Headers {
     match route {
         FETCH => &[PREFER, CONDITIONAL],
-        GET_KEY => &[CONDITIONAL],
+        GET_KEY | "GET /v1/topics/{topic}/keys/{key}/records" => &[CONDITIONAL],
+        "PUT /v1/topics/{topic}/keys/{key}" | "DELETE /v1/topics/{topic}/keys/{key}" => {
+            &[RAW_RECORD_REQUEST]
+        }
         PRODUCE_TO_TOPIC | PRODUCE_TO_PARTITION => &[PREFER, RAW_RECORD_REQUEST],
         _ => &[],
     }

@@ -19,6 +19,7 @@ use server_core::error::{Error, ErrorKind};
 use sha2::{Digest, Sha256};
 use std::borrow::Cow;
 
+const RECORD_TOMBSTONE: HeaderName = HeaderName::from_static("record-tombstone");
 const RECORD_KEY: HeaderName = HeaderName::from_static("record-key");
 const RECORD_KEY_ENCODING: HeaderName = HeaderName::from_static("record-key-encoding");
 const RECORD_TIMESTAMP: HeaderName = HeaderName::from_static("record-timestamp");
@@ -163,6 +164,16 @@ pub(crate) fn parse_raw_record(
             record_headers.push(Cow::Borrowed(name), Some(Cow::Borrowed(value.as_bytes())));
         }
     }
+    let value = match headers.get(RECORD_TOMBSTONE) {
+        None => Some(&**body),
+        Some(flag) if flag == "false" => Some(&**body),
+        Some(flag) if flag == "true" && body.is_empty() => None,
+        Some(_) => {
+            return Err(invalid(
+                "Record-Tombstone is true or false, and a tombstone has no body".to_owned(),
+            ));
+        }
+    };
     let key = key.as_deref();
     push(IncomingRecord {
         topic: None,
@@ -172,7 +183,7 @@ pub(crate) fn parse_raw_record(
         expected: None,
         key,
         has_json_key: false,
-        value: Some(body),
+        value,
         decoded_key: None,
         decoded_value: None,
         headers: &record_headers,

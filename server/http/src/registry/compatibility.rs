@@ -44,6 +44,7 @@ pub(super) async fn with_subject(
         ("subject" = String, Path, description = "The subject"),
         ("version" = String, Path, description = "A number, or `latest`", example = "latest"),
         ("verbose" = Option<bool>, Query, description = "Whether the response lists the reasons"),
+        ("normalize" = Option<bool>, Query, description = "Whether a version that describes the same data counts as equal, which it always does here"),
     ),
     request_body = NewSchema,
     responses((status = 200, description = "The verdict", body = CompatibilityVerdict))

@@ -5,12 +5,14 @@ use crate::derives::{IntoParams, ToSchema};
 use schema::SchemaId;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use server_core::registry::RegistryErrorCode;
 use server_core::registry::{
     Catalog, ChangeOutcome, Config, Content, Level, Mode, RegistryError, SchemaReference,
     SchemaType, StoredSchema, Version, default_context_subject,
 };
 use server_core::security::Operation;
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -51,6 +53,27 @@ pub(super) struct NewSchema {
     /// The number that the version gets, or -1 to add a version unless the latest one has the
     /// schema.
     pub(super) version: Option<i32>,
+    #[serde(flatten)]
+    others: BTreeMap<String, Value>,
+}
+
+/// The fields of a stored schema that a registration may repeat.
+const ROUND_TRIP_FIELDS: [&str; 5] = ["subject", "deleted", "maxId", "ts", "schemaTags"];
+
+/// Refuses a field that asks for something, unless it is one of `round_trip`.
+pub(super) fn check_other_fields(
+    others: &BTreeMap<String, Value>,
+    round_trip: &[&str],
+) -> Result<(), RegistryError> {
+    let is_request = |(name, value): &(&String, &Value)| {
+        !round_trip.contains(&name.as_str()) && has_content(value)
+    };
+    match others.iter().find(is_request) {
+        None => Ok(()),
+        Some((name, _)) => {
+            Err(RegistryErrorCode::NotPermitted.with(format!("The field {name} is not supported")))
+        }
+    }
 }
 
 /// A stored schema.
@@ -138,6 +161,7 @@ pub(super) struct RegistryMode {
 impl NewSchema {
     /// Returns the schema, if the caller may read those that it references.
     pub(super) fn into_content(self, request: &RegistryRequest) -> Result<Content, RegistryError> {
+        check_other_fields(&self.others, &ROUND_TRIP_FIELDS)?;
         let text = self.schema.filter(|text| !text.trim().is_empty());
         let text = text.ok_or_else(|| {
             RegistryError::invalid_schema("the field `schema` is missing or empty")
@@ -171,7 +195,7 @@ impl NewSchema {
 
 /// Returns false for the nulls and empty values that clients send for the features that they do not
 /// use.
-pub(super) fn has_content(value: &Value) -> bool {
+fn has_content(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => false,
         Value::Bool(true) | Value::Number(_) => true,

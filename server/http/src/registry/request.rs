@@ -25,6 +25,20 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum size of a list.
 const LIST_BYTES_MAX: usize = 32 << 20;
 
+/// The parameters that are true or false.
+const FLAGS: [&str; 10] = [
+    "defaultToGlobal",
+    "deleted",
+    "deletedOnly",
+    "dryRun",
+    "fetchMaxId",
+    "force",
+    "latestOnly",
+    "normalize",
+    "permanent",
+    "verbose",
+];
+
 /// The result of a handler.
 pub(super) type Reply = Result<Response, Failure>;
 
@@ -68,7 +82,7 @@ impl RegistryRequest {
             principal: RequestPrincipal::from_request_parts(parts, state).await?,
             path: NamedPathParams::from_request_parts(parts, state).await?,
             deadline: Instant::now() + TIMEOUT,
-            query: QueryParams::from_request_parts(parts, state).await?.0,
+            query: parse_query(QueryParams::from_request_parts(parts, state).await?.0)?,
             content_type,
             budget: state.response_budget(&parts.extensions),
         })
@@ -180,6 +194,31 @@ impl RegistryRequest {
         })?;
         Ok(number.try_into().ok())
     }
+}
+
+/// Refuses a value that the handlers would mistake for the parameter's default.
+fn parse_query(pairs: Vec<(String, String)>) -> Result<BTreeMap<String, String>, Error> {
+    let mut query = BTreeMap::new();
+    for (name, value) in pairs {
+        let allowed: &[&str] = match name.as_str() {
+            "format" => &["", "default", "resolved", "serialized"],
+            name if FLAGS.contains(&name) => &["true", "false"],
+            _ => &[],
+        };
+        let problem = if query.get(&name).is_some_and(|earlier| *earlier != value) {
+            "is given twice".to_owned()
+        } else if allowed.is_empty() || allowed.iter().any(|it| it.eq_ignore_ascii_case(&value)) {
+            query.insert(name, value);
+            continue;
+        } else {
+            format!("is {value:?}, but must be one of {allowed:?}")
+        };
+        return Err(Error::new(
+            ErrorKind::InvalidRequest,
+            format!("the parameter {name} {problem}"),
+        ));
+    }
+    Ok(query)
 }
 
 impl From<RegistryError> for Failure {

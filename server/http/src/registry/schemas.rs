@@ -69,6 +69,8 @@ pub(super) async fn contexts(request: RegistryRequest) -> Reply {
     params(
         ("id" = i32, Path, description = "The id of the schema"),
         ("format" = Option<String>, Query, description = "`serialized` returns Protobuf as a file descriptor in base64, and `resolved` returns Avro with its references inline"),
+        ("subject" = Option<String>, Query, description = "The subject in which the caller expects the schema"),
+        ("fetchMaxId" = Option<bool>, Query, description = "Whether the response has the highest id of the registry"),
     ),
     responses((status = 200, description = "The schema", body = RegisteredSchema<'static>))
 )]
@@ -97,6 +99,7 @@ pub(super) async fn by_guid(request: RegistryRequest) -> Reply {
     params(
         ("id" = i32, Path, description = "The id of the schema"),
         ("format" = Option<String>, Query, description = "`serialized` returns Protobuf as a file descriptor in base64, and `resolved` returns Avro with its references inline"),
+        ("subject" = Option<String>, Query, description = "The subject in which the caller expects the schema"),
     ),
     responses((status = 200, description = "The schema", content((Value = "application/json"), (String = "text/plain"))))
 )]
@@ -127,6 +130,7 @@ async fn read_schema(request: RegistryRequest, id: SchemaId, detail: Detail) -> 
     params(
         ("id" = i32, Path, description = "The id of the schema"),
         ListParams,
+        ("subject" = Option<String>, Query, description = "The subject in which the caller expects the schema"),
     ),
     responses((status = 200, description = "The subjects", body = Vec<String>))
 )]
@@ -143,6 +147,7 @@ pub(super) async fn subjects(request: RegistryRequest) -> Reply {
     params(
         ("id" = i32, Path, description = "The id of the schema"),
         ListParams,
+        ("subject" = Option<String>, Query, description = "The subject in which the caller expects the schema"),
     ),
     responses((status = 200, description = "The versions", body = Vec<SubjectVersion<'static>>))
 )]

@@ -1,7 +1,7 @@
 //! `/config` and `/mode`. The routes without a subject apply to the whole registry.
 
 use super::documents::{
-    ChangedRegistryConfig, RegistryConfig, RegistryMode, has_content, respond_outcome,
+    ChangedRegistryConfig, RegistryConfig, RegistryMode, check_other_fields, respond_outcome,
 };
 use super::request::{RegistryRequest, Reply};
 use crate::derives::ToSchema;
@@ -10,20 +10,6 @@ use serde::Deserialize;
 use serde_json::Value;
 use server_core::registry::{Change, Config, Level, Mode, RegistryErrorCode};
 use std::collections::BTreeMap;
-
-/// The settings of Confluent's registry that change verdicts or stored schemas, so they must not be
-/// ignored.
-const UNSUPPORTED: [&str; 9] = [
-    "alias",
-    "compatibilityGroup",
-    "compatibilityPolicy",
-    "defaultMetadata",
-    "defaultRuleSet",
-    "overrideMetadata",
-    "overrideRuleSet",
-    "validateFields",
-    "validateRules",
-];
 
 /// The settings to change.
 #[derive(Deserialize, ToSchema)]
@@ -44,6 +30,8 @@ pub(super) struct NewRegistryMode {
     #[serde(default)]
     #[schema(example = "READWRITE")]
     mode: String,
+    #[serde(flatten)]
+    others: BTreeMap<String, Value>,
 }
 
 /// Returns the subject in the path, or `None` for the whole registry.
@@ -54,6 +42,9 @@ fn scope(request: &RegistryRequest) -> Option<String> {
 /// Returns the default compatibility level.
 #[openapi_macros::operation(
     get, path = "/config", tag = "schemas",
+    params(
+        ("defaultToGlobal" = Option<bool>, Query, description = "Whether to return the global value if there is no other, which this route always does"),
+    ),
     responses((status = 200, description = "The settings", body = RegistryConfig))
 )]
 pub(super) async fn global_config(request: RegistryRequest) -> Reply {
@@ -103,13 +94,10 @@ pub(super) async fn set_config(
     request: RegistryRequest,
     JsonBody(body): JsonBody<NewRegistryConfig>,
 ) -> Reply {
-    if let Some(name) = UNSUPPORTED.iter().find(|it| body.others.get(**it).is_some_and(has_content))
-    {
-        return Err(RegistryErrorCode::NotPermitted
-            .with(format!("The setting {name} is not supported"))
-            .into());
-    }
-    let level = match body.compatibility {
+    check_other_fields(&body.others, &["compatibilityLevel"])?;
+    // A read names the level differently, and its response may be sent back.
+    let returned = body.others.get("compatibilityLevel").and_then(Value::as_str);
+    let level = match body.compatibility.or(returned.map(str::to_owned)) {
         None if body.normalize.is_some() => None,
         name => Some(Level::parse(&name.unwrap_or_default())?),
     };
@@ -145,6 +133,9 @@ pub(super) async fn reset_config(request: RegistryRequest) -> Reply {
 /// Returns the mode of the registry.
 #[openapi_macros::operation(
     get, path = "/mode", tag = "schemas",
+    params(
+        ("defaultToGlobal" = Option<bool>, Query, description = "Whether to return the global value if there is no other, which this route always does"),
+    ),
     responses((status = 200, description = "The mode", body = RegistryMode))
 )]
 pub(super) async fn global_mode(request: RegistryRequest) -> Reply {
@@ -198,6 +189,7 @@ pub(super) async fn set_mode(
     request: RegistryRequest,
     JsonBody(body): JsonBody<NewRegistryMode>,
 ) -> Reply {
+    check_other_fields(&body.others, &[])?;
     let change = Change::SetMode {
         subject: scope(&request),
         mode: Mode::parse(&body.mode)?,

@@ -67,6 +67,7 @@ pub(super) async fn versions(request: RegistryRequest) -> Reply {
     params(
         ("subject" = String, Path, description = "The subject"),
         ("normalize" = Option<bool>, Query, description = "Whether a version that describes the same data counts as equal"),
+        ("format" = Option<String>, Query, description = "The format of a schema in the response, which has none here"),
     ),
     request_body = NewSchema,
     responses((status = 200, description = "The schema is registered", body = RegisteredId))
@@ -101,6 +102,7 @@ pub(super) async fn register(
         ("subject" = String, Path, description = "The subject"),
         ("deleted" = Option<bool>, Query, description = "Whether soft-deleted versions are included"),
         ("format" = Option<String>, Query, description = "`serialized` returns Protobuf as a file descriptor in base64, and `resolved` returns Avro with its references inline"),
+        ("normalize" = Option<bool>, Query, description = "Whether a version that describes the same data counts as equal, which it always does here"),
     ),
     request_body = NewSchema,
     responses((status = 200, description = "The version", body = RegisteredSchema<'static>))

@@ -1,5 +1,8 @@
 //! `DescribeConfigs` and `ListConfigResources`: read the settings of topics, brokers and groups.
 
+use super::config_sources::{
+    SOURCE_DEFAULT, SOURCE_GROUP, SOURCE_STATIC, SOURCE_TOPIC, config_source,
+};
 use super::group_configs::queue_settings;
 use super::groups::consumer_heartbeat::HEARTBEAT_INTERVAL;
 use super::topics::{TopicRequestError, admin_error};
@@ -8,7 +11,7 @@ use crate::state::Client;
 use protocol::TopicName;
 use protocol::kafka::describe_configs::{ConfigsResult, ResourceResult, Synonym};
 use protocol::kafka::{ErrorCode, describe_configs, list_config_resources};
-use server_broker::{DeclaredSetting, SettingSource};
+use server_broker::DeclaredSetting;
 use server_core::coordinator::limits::SESSION_TIMEOUT_MS;
 use server_core::metadata::settings::Setting;
 use server_core::queue::{QUEUE_SETTINGS, SettingType};
@@ -20,17 +23,6 @@ pub(crate) const BROKER: i8 = 4;
 const BROKER_LOGGER: i8 = 8;
 const CLIENT_METRICS: i8 = 16;
 pub(crate) const GROUP: i8 = 32;
-
-/// The config source of a setting that a topic overrides.
-pub(crate) const SOURCE_TOPIC: i8 = 1;
-/// The config source of a default that was set for the whole cluster.
-const SOURCE_CLUSTER: i8 = 3;
-/// The config source of a built-in default.
-const SOURCE_DEFAULT: i8 = 5;
-/// The config source of a broker setting that was fixed at startup.
-const SOURCE_STATIC: i8 = 4;
-/// The config source of a setting that a group overrides.
-const SOURCE_GROUP: i8 = 8;
 
 /// Config value types, as numbered in the Kafka protocol.
 const BOOLEAN: i8 = 1;
@@ -110,15 +102,6 @@ fn topic_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, To
     let settings =
         client.broker().cluster().declared_settings(&name).map_err(|error| admin_error(&error))?;
     Ok(settings.into_iter().map(|setting| alterable_setting(setting, SOURCE_TOPIC)).collect())
-}
-
-/// Returns Kafka's number for a source. `own` is that of the resource which has the setting.
-pub(crate) fn config_source(source: SettingSource, own: i8) -> i8 {
-    match source {
-        SettingSource::BuiltIn => SOURCE_DEFAULT,
-        SettingSource::Cluster => SOURCE_CLUSTER,
-        SettingSource::Own => own,
-    }
 }
 
 /// Converts a setting of a resource whose own values have the config source `own`.

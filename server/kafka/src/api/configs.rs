@@ -183,7 +183,15 @@ fn value_after_change(
             let message = format!("{} is not a list", change.name);
             Err((ErrorCode::INVALID_CONFIG, message))
         }
-        APPEND => Ok(Some(items.chain(settings::list(&operand)).collect::<Vec<_>>().join(","))),
+        APPEND => {
+            let mut all: Vec<_> = items.collect();
+            for item in settings::list(&operand) {
+                if !all.contains(&item) {
+                    all.push(item);
+                }
+            }
+            Ok(Some(all.join(",")))
+        }
         SUBTRACT => {
             let remaining =
                 items.filter(|item| !settings::list(&operand).any(|removed| removed == *item));

@@ -3,6 +3,7 @@
 pub(super) mod acls;
 pub(super) mod cluster;
 pub(super) mod config_resources;
+mod config_sources;
 pub(super) mod configs;
 pub(super) mod fetch;
 mod group_configs;

@@ -1,6 +1,6 @@
 //! `CreateTopics`, `CreatePartitions` and `DeleteTopics`. Any broker accepts these requests.
 
-use super::config_resources::{SOURCE_TOPIC, config_source};
+use super::config_sources::{SOURCE_TOPIC, config_source};
 use crate::state::Client;
 use crate::{errors, lookup};
 use futures::stream::{self, StreamExt};

@@ -45,7 +45,9 @@ async fn brokers_groups_and_topics_have_settings() {
     let topics = vec![creatable_topic("new", &[("retention.ms", "+5")])];
     let request = api::create_topics::Request { topics, validate_only: true, ..Default::default() };
     let configs = kafka.call(7, &request).await.topics.remove(0).configs.unwrap();
-    assert!(configs.iter().any(|it| it.name == "retention.ms" && it.value.as_deref() == Some("5")));
+    assert!(
+        configs.iter().any(|it| it.name == "retention.ms" && it.value.as_deref() == Some("+5"))
+    );
     cluster.stop().await;
 }
 

@@ -11,18 +11,21 @@ use std::collections::BTreeMap;
 
 const TOPIC: i8 = 2;
 
-/// Name, requested value, and the stored value if the setting is stored.
+/// Name, requested value, and the value that Kafka clients read back.
 const ACCEPTED: &[(&str, &str, Option<&str>)] = &[
-    ("cleanup.policy", "compact, delete", Some("compact,delete")),
+    ("cleanup.policy", "compact, delete", Some("compact, delete")),
     ("cleanup.policy", "", Some("")),
-    ("retention.ms", " 1000", Some("1000")),
-    ("retention.bytes", "-2", Some("-1")),
+    ("retention.ms", " 1000", Some(" 1000")),
+    ("retention.bytes", "-2", Some("-2")),
     ("max.message.bytes", "10485760", Some("10485760")),
     ("flush.ms", "12345678", Some("12345678")),
     ("max.compaction.lag.ms", "100", Some("100")),
     ("min.compaction.lag.ms", "50", Some("50")),
-    ("unclean.leader.election.enable", "False", None),
-    ("segment.jitter.ms", "10", None),
+    ("unclean.leader.election.enable", "False", Some("False")),
+    ("segment.jitter.ms", "10", Some("10")),
+    ("errors.deadletterqueue.group.enable", "true", Some("true")),
+    ("max.decompressed.message.bytes", "2000000", Some("2000000")),
+    ("acks.one.policy", "leader", Some("leader")),
 ];
 
 async fn alter_config(kafka: &mut Connection, name: &str, operation: i8, value: &str) -> ErrorCode {
@@ -41,7 +44,7 @@ async fn alter_config(kafka: &mut Connection, name: &str, operation: i8, value: 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_interface_stores_the_canonical_value() {
+async fn every_interface_reports_a_value_as_it_was_declared() {
     let cluster = Cluster::start(1).await;
     let http = cluster.client(0);
     let mut kafka = Connection::to_node(&cluster, 0).await;

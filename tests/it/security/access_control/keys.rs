@@ -28,7 +28,7 @@ async fn a_writer_learns_no_value_and_a_reader_changes_none() {
         alice.post(node.url("/v1/transactions")).json(&json!({ "records": [record] })),
     ] {
         let (status, error) = send(request).await;
-        assert_eq!(status, 412, "{error}");
+        assert_eq!(status, 403, "{error}");
         assert!(!error.to_string().contains("secret"), "{error}");
     }
 

@@ -14,6 +14,7 @@ mod queues;
 mod revocation;
 mod root_certificates;
 mod sasl;
+mod secrecy;
 mod single_sign_on;
 mod terminal;
 mod tickets;

@@ -254,13 +254,19 @@ impl<F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> RecordParser<F> {
         decoded::check_unambiguous("key", key, raw.key_schema)
             .and(decoded::check_unambiguous("value", value, raw.value_schema))
             .map_err(|reason| add_context(Error::new(ErrorKind::NotConvertible, reason)))?;
+        let expected = Expected::parse(raw.if_match.as_deref(), raw.if_none_match.as_deref());
+        let expected = expected.map_err(add_context)?;
+        // Such a record reads like a pure check, but an omitted value is a tombstone.
+        if expected.is_some() && raw.value.is_none() && raw.value_schema.is_none() {
+            let message = "a record with a condition needs a `value`, and null deletes its key";
+            return Err(add_context(Error::new(ErrorKind::InvalidRequest, message)));
+        }
         let incoming = IncomingRecord {
             topic: raw.topic,
             partition: raw.partition,
             timestamp,
             deliver_at,
-            expected: Expected::parse(raw.if_match.as_deref(), raw.if_none_match.as_deref())
-                .map_err(add_context)?,
+            expected,
             key,
             has_json_key: raw.key.is_some_and(|key| !key.get().starts_with('"')),
             value,

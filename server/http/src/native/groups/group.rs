@@ -3,7 +3,7 @@
 use super::offsets::{check_no_members, forgetting};
 use crate::auth::RequestPrincipal;
 use crate::derives::ToSchema;
-use crate::extract::{GroupPath, QueryParams};
+use crate::extract::GroupPath;
 use crate::native::guard::GuardParams;
 #[cfg(test)]
 use crate::native::guard::Preview;

@@ -216,6 +216,9 @@ pub(super) async fn commit(
 ) -> Result<StatusCode, Error> {
     let by = match member_id {
         Some(id) => Committer::Member { id: MemberId::new(&id)?, generation },
+        None if generation.is_some() => {
+            return Err(Error::new(ErrorKind::InvalidRequest, "generation needs a member_id"));
+        }
         None => Committer::Nobody,
     };
     let commit =
@@ -295,6 +298,10 @@ pub(super) async fn commit_as_member(
 ) -> Result<StatusCode, Error> {
     let deadline = state.deadline(query.timeout_ms)?;
     match (offsets, query.delivery) {
+        (None, Some(_)) if generation.is_some() => {
+            let message = "generation applies only to offsets, so nothing was committed";
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
+        }
         (None, Some(number)) => {
             principal.check_member(&state, &group, &member).await?;
             let confirmation = Confirmation::Delivery(number);

@@ -3,8 +3,8 @@
 use super::offsets::{check_no_members, visible_partitions};
 use crate::auth::RequestPrincipal;
 use crate::derives::ToSchema;
+use crate::extract::GroupPath;
 use crate::extract::document::JsonBody;
-use crate::extract::{GroupPath, QueryParams};
 use crate::native::guard::{GuardParams, Guarded};
 use crate::native::held_back::HeldBack;
 use crate::native::time::Time;

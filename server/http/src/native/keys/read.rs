@@ -1,6 +1,6 @@
 //! The newest record and the history of a key.
 
-use crate::codec::key::{KeyEncoding, add_version};
+use crate::codec::key::KeyEncoding;
 use crate::codec::media::MediaType;
 use crate::codec::record::native;
 use crate::codec::record::shape::{self, Binary};
@@ -171,7 +171,10 @@ pub(super) async fn newest(
     };
     Incarnation { id: found.topic_id }.add_header(response.headers_mut());
     response.headers_mut().insert(header::VARY, HeaderValue::from_static("accept"));
-    Ok(with_etag(response, &format!("\"{}\"", found.version_at(newest.offset)), &headers))
+    // Two forms of one resource must not share a strong tag (RFC 9110, section 8.8.1).
+    let strength = if media == MediaType::Octets { "W/" } else { "" };
+    let etag = format!("{strength}\"{}\"", found.version_at(newest.offset));
+    Ok(with_etag(response, &etag, &headers))
 }
 
 /// Reads the history of a key, in pages.
@@ -180,7 +183,10 @@ pub(super) async fn newest(
 #[openapi_macros::operation(
     get, path = "/v1/topics/{topic}/keys/{key}/records", tag = "records",
     params(KeyPath, HistoryParams),
-    responses((status = 200, description = "Records, possibly none", body = KeyHistory))
+    responses(
+        (status = 200, description = "Records, possibly none", body = KeyHistory),
+        (status = 304, description = "The version matches If-None-Match"),
+    )
 )]
 pub(super) async fn history(
     State(state): State<HttpState>,
@@ -233,10 +239,10 @@ pub(super) async fn history(
     buf.put_slice(fields.replacen('{', "],", 1).as_bytes());
     let mut response = json(buf.finish());
     incarnation.add_header(response.headers_mut());
-    if let Some(version) = version {
-        add_version(response.headers_mut(), version);
-    }
-    Ok(response)
+    Ok(match version {
+        Some(version) => with_etag(response, &format!("\"{version}\""), &headers),
+        None => response,
+    })
 }
 
 fn lookup(read: Option<Consistency>) -> Lookup {

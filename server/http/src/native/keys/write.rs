@@ -1,7 +1,8 @@
 //! Writes to a key, which go to the partition that already has it.
 
+use crate::auth::RequestPrincipal;
 use crate::codec::idempotence;
-use crate::codec::key::{KeyEncoding, add_version};
+use crate::codec::key::{KeyEncoding, add_version, entity_tags};
 use crate::codec::media::MediaType;
 use crate::codec::record::shape::{Binary, Offsets, Records};
 use crate::codec::record::{IncomingRecord, JsonRecordFormat, RecordParser};
@@ -13,13 +14,13 @@ use crate::records::{BodyFormat, Encoder, Submission, Submitted, parse_raw_recor
 use crate::response::with_unknown_outcome;
 use crate::state::HttpState;
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderName, header};
+use axum::http::{HeaderMap, header};
 use axum::response::Response;
 use protocol::PartitionId;
 use protocol::batch::Compression;
 use raft::Acks;
 use serde::Deserialize;
-use server_broker::{Append, AppendOptions, KeyAddress};
+use server_broker::{Append, AppendOptions, KeyAddress, Lookup};
 use server_core::error::{Error, ErrorKind};
 use server_core::record_keys::{Expected, KeyVersion};
 
@@ -52,7 +53,8 @@ enum Content {
 struct KeyBody<'a> {
     key: &'a [u8],
     content: Content,
-    expected: Option<Expected>,
+    /// The condition holds if any of these does. There is none if it is empty.
+    alternatives: &'a [Expected],
 }
 
 /// Sets the value of a key.
@@ -60,7 +62,7 @@ struct KeyBody<'a> {
 /// The body is the value, whatever its content type. With `If-Match` or `If-None-Match`, the record
 /// is appended only if the condition holds; otherwise the response is 412, with the current
 /// version. Send an `Idempotency-Key` too, so that a retry does not conflict with its own first
-/// attempt.
+/// attempt. A condition needs `Read` on the topic.
 #[openapi_macros::operation(
     put, path = "/v1/topics/{topic}/keys/{key}", tag = "records",
     params(
@@ -75,11 +77,12 @@ struct KeyBody<'a> {
 )]
 pub(super) async fn put(
     State(state): State<HttpState>,
+    principal: RequestPrincipal,
     path: KeyPath,
     QueryParams(query): QueryParams<WriteParams>,
     request: Request,
 ) -> Result<Response, Error> {
-    Box::pin(write(&state, path, &query, Content::Value, request)).await
+    Box::pin(write(&state, &principal, path, &query, Content::Value, request)).await
 }
 
 /// Deletes the value of a key, by appending a tombstone.
@@ -98,11 +101,12 @@ pub(super) async fn put(
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,
+    principal: RequestPrincipal,
     path: KeyPath,
     QueryParams(query): QueryParams<WriteParams>,
     request: Request,
 ) -> Result<Response, Error> {
-    Box::pin(write(&state, path, &query, Content::Tombstone, request)).await
+    Box::pin(write(&state, &principal, path, &query, Content::Tombstone, request)).await
 }
 
 /// Appends several records to a key, atomically.
@@ -125,17 +129,19 @@ pub(super) async fn delete(
 )]
 pub(super) async fn append(
     State(state): State<HttpState>,
+    principal: RequestPrincipal,
     path: KeyPath,
     QueryParams(query): QueryParams<WriteParams>,
     request: Request,
 ) -> Result<Response, Error> {
     let accepted = [MediaType::Json, MediaType::Ndjson];
     let content = Content::Records(MediaType::from_content_type(request.headers(), &accepted)?);
-    Box::pin(write(&state, path, &query, content, request)).await
+    Box::pin(write(&state, &principal, path, &query, content, request)).await
 }
 
 async fn write(
     state: &HttpState,
+    principal: &RequestPrincipal,
     KeyPath(topic, key): KeyPath,
     query: &WriteParams,
     content: Content,
@@ -143,15 +149,20 @@ async fn write(
 ) -> Result<Response, Error> {
     let (parts, body) = request.into_parts();
     let key = query.key_encoding.unwrap_or_default().decode(&key)?;
-    let expected = expected(&parts.headers)?;
+    let alternatives = alternatives(&parts.headers)?;
+    if !alternatives.is_empty() {
+        principal.check_condition(&topic)?;
+    }
     let idempotence = idempotence::parse(&parts.headers, false)?;
     let deadline = state.deadline(query.timeout_ms)?;
     let received = body::receive(state, &parts, body).await?;
-    if content == Content::Tombstone && !received.bytes.is_empty() {
-        return Err(Error::new(ErrorKind::InvalidRequest, "a DELETE has no body"));
-    }
     let address = KeyAddress { topic, key, partition: query.partition.map(PartitionId) };
     let placement = state.broker.keys().place(&address, deadline).await?;
+    let expected = match alternatives.as_slice() {
+        [] => None,
+        [only] => Some(*only),
+        several => Some(Box::pin(choose(state, &address, several)).await?),
+    };
     let partition = placement.partition;
     let KeyAddress { topic, key, .. } = address;
     let mut append =
@@ -160,7 +171,10 @@ async fn write(
     let topic_id = append.topic_id();
     let terms = AppendOptions { acks: Acks::Quorum, expected_end: None, deadline };
     let submission = Submission { state, parts: &parts, received, terms };
-    let sent = match submission.send(KeyBody { key: &key, content, expected }, append).await? {
+    let sent = match submission
+        .send(KeyBody { key: &key, content, alternatives: &alternatives }, append)
+        .await?
+    {
         Submitted::Sent(sent) => sent,
         Submitted::Unrepeatable(error) => return Ok(with_unknown_outcome(error)),
     };
@@ -172,9 +186,36 @@ async fn write(
     Ok(response)
 }
 
-fn expected(headers: &HeaderMap) -> Result<Option<Expected>, Error> {
-    let text = |name: HeaderName| Some(headers.get(name)?.to_str().unwrap_or_default().trim());
-    Expected::parse(text(header::IF_MATCH), text(header::IF_NONE_MATCH))
+/// Returns the conditions of which one must hold.
+fn alternatives(headers: &HeaderMap) -> Result<Vec<Expected>, Error> {
+    let mut none_of = entity_tags(headers, &header::IF_NONE_MATCH);
+    // Any tag but `*` makes the parser refuse the header.
+    let none_of = none_of.next().map(|first| none_of.find(|tag| *tag != "*").unwrap_or(first));
+    let parse = |tag: &str| {
+        let is_quoted = tag.len() >= 2 && tag.starts_with('"') && tag.ends_with('"');
+        // A tag from elsewhere is valid in HTTP, and never matches.
+        if none_of.is_none() && is_quoted && tag.parse::<KeyVersion>().is_err() {
+            return Ok(Some(Expected::Version(KeyVersion::NONE)));
+        }
+        Expected::parse(Some(tag), none_of)
+    };
+    let listed: Result<Vec<_>, Error> =
+        entity_tags(headers, &header::IF_MATCH).map(parse).collect();
+    let listed: Vec<Expected> = listed?.into_iter().flatten().collect();
+    if listed.is_empty() { Expected::parse(None, none_of).map(Vec::from_iter) } else { Ok(listed) }
+}
+
+/// Returns the alternative that holds now. The append checks it again, and a key never returns to
+/// an earlier version, so it is the only one that can hold then.
+async fn choose(
+    state: &HttpState,
+    address: &KeyAddress,
+    alternatives: &[Expected],
+) -> Result<Expected, Error> {
+    let found = state.broker.keys().find(address, Lookup::Linearizable).await?;
+    let newest = found.newest().map(|it| (found.version_at(it.offset), it.is_tombstone));
+    let holding = alternatives.iter().find(|expected| expected.holds(newest));
+    Ok(holding.copied().unwrap_or(Expected::Version(KeyVersion::NONE)))
 }
 
 impl BodyFormat for KeyBody<'_> {
@@ -188,12 +229,12 @@ impl BodyFormat for KeyBody<'_> {
     }
 
     fn scope(self) -> Vec<u8> {
-        let condition = match self.expected {
-            None => String::new(),
-            Some(Expected::Absent) => "absent".to_owned(),
-            Some(Expected::Present) => "present".to_owned(),
-            Some(Expected::Version(version)) => version.to_string(),
+        let describe = |expected: &Expected| match expected {
+            Expected::Absent => "absent".to_owned(),
+            Expected::Present => "present".to_owned(),
+            Expected::Version(version) => version.to_string(),
         };
+        let condition = self.alternatives.iter().map(describe).collect::<Vec<_>>().join(",");
         let is_tombstone = self.content == Content::Tombstone;
         [format!(" {is_tombstone} {condition} {} ", self.key.len()).as_bytes(), self.key].concat()
     }

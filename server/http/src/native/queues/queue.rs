@@ -2,7 +2,7 @@
 
 use crate::auth::RequestPrincipal;
 use crate::derives::ToSchema;
-use crate::extract::{QueryParams, QueuePath};
+use crate::extract::QueuePath;
 use crate::native::guard::GuardParams;
 #[cfg(test)]
 use crate::native::guard::Preview;

@@ -148,6 +148,10 @@ pub(super) async fn commit(
     let deadline = state.deadline(None)?;
     let response = respond(&headers, &Vec::<CommittedIn>::new())?;
     let (offsets, response) = match (offsets, partitions) {
+        (Some(_), _) | (_, Some(_)) if query.delivery.is_some() => {
+            let message = "delivery excludes offsets and partitions, so nothing was committed";
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
+        }
         (None, None) => {
             principal.check_member(&state, &group, &member).await.map_err(v2_error)?;
             let confirmation =
