@@ -3,6 +3,7 @@
 use super::site::{COMPACTED, Site, assert_copied, backup_dir};
 use crate::harness::eventually;
 use crate::harness::transactions::TransactionalProducer;
+use protocol::batch::Record;
 
 /// Leaves a transaction of each producer open, writes a plain record behind them, and stops the
 /// mirror once it has copied all of that.
@@ -81,6 +82,32 @@ async fn a_copy_finds_the_decisions_whose_markers_compaction_has_removed() {
     source.wait_for_compaction("t", 0).await;
     target.run_ok(&source.mirror_command("--once")).await;
     assert_eq!(target.visible("t", 0).await, "b plain next");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deletions_of_a_transaction_that_compaction_has_removed_are_copied_if_it_committed() {
+    let (source, target) = Site::pair().await;
+    source.run_ok(&format!("topic create t -p 1 {COMPACTED}")).await;
+    source.produce("t", 0, "a=1 b=2 c=3").await;
+    let mut committed = source.transactional_producer("committed").await;
+    let mut aborted = source.transactional_producer("aborted").await;
+    let tombstone = |key: &'static str| Record { key: Some(key.into()), ..Record::default() };
+    committed.produce_records("t", 0, &[tombstone("a"), tombstone("b")]).await;
+    committed.write_at(0, "k", 10).await;
+    aborted.produce_records("t", 0, &[tombstone("c")]).await;
+    source.produce("t", 0, "k=plain").await;
+    let mirror = target.spawn(&source.mirror_command(""));
+    target.wait_for_end_offset("t", 0, 8).await;
+    assert_eq!(mirror.terminate().await, Some(0));
+
+    // The two markers leave no empty offset for new tombstones.
+    committed.commit().await;
+    aborted.abort().await;
+    source.await_markers(10).await;
+    source.wait_for_compaction("t", 0).await;
+    target.run_ok(&source.mirror_command("--once")).await;
+    assert!(target.partition("t", 0).await.live_records().into_keys().eq(["c", "k"]));
+    assert_copied(&source, &target, "t").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

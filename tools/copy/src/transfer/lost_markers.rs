@@ -4,14 +4,16 @@
 //! sources hide them. The copy may have got a transaction while it was open, so a missing marker
 //! does not imply a commit.
 //!
-//! A transaction has committed if the source still shows one of its copied records. All others are
-//! aborted in the copy, which hides nothing that the source has.
+//! A transaction has committed if the source still shows one of its copied records, or if its
+//! [deletions](super::lost_deletions) prove it. All others are aborted in the copy, which hides
+//! nothing that the source has.
 //!
 //! A marker needs an offset, and takes the next one that has no record. There is one before the
 //! producer's next transaction, because the original marker has left its offset empty.
 
 use super::batch::{self, span, to_signed};
 use super::log::{Cursor, Log};
+use super::lost_deletions::{self, FirstOffsets};
 use crate::error::{Error, ErrorKind};
 use planted::planted;
 use protocol::api::TransactionSpans;
@@ -49,25 +51,49 @@ pub(super) fn may_be_missing(
     !waiting.is_empty() && offset < range.end
 }
 
-/// Decides the `unfinished` transactions of a copy that ends at `end`, at or below the last stable
-/// offset of the source. `lacks_commits` is true if commit markers may be missing too. Returns
-/// no markers if all transactions have committed.
+/// What the source may have removed of the unfinished transactions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Removed {
+    /// Only abort markers.
+    Aborts,
+    /// Commit markers too.
+    Markers,
+    /// All markers, and the tombstones of committed transactions.
+    Tombstones,
+}
+
+/// Decides the `unfinished` transactions of a copy whose offsets `copied` end at or below the last
+/// stable offset of the source. Returns no markers if all transactions have committed.
 pub(super) async fn find(
     source: &impl Log,
     copy: &impl Log,
     unfinished: &TransactionSpans,
-    end: u64,
-    lacks_commits: bool,
+    copied: Range<u64>,
+    removed: Removed,
 ) -> Result<LostMarkers, Error> {
-    let mut pending = BTreeMap::new();
+    let mut aborted = FirstOffsets::new();
     for (producer_id, open) in unfinished.open() {
         let is_committed = planted!(CopyTakesAborted)
-            || shows_record(source, copy, *producer_id, open.first_offset..end).await?;
-        let decision = if is_committed { Decision::Commit } else { Decision::Abort };
-        pending.insert(*producer_id, (open.epoch, decision));
+            || shows_record(source, copy, *producer_id, open.first_offset..copied.end).await?;
+        if !is_committed {
+            aborted.insert(*producer_id, open.first_offset);
+        }
     }
-    if !lacks_commits || pending.values().all(|(_, decision)| *decision == Decision::Commit) {
-        pending.retain(|_, (_, decision)| *decision == Decision::Abort);
+    if removed == Removed::Tombstones && !aborted.is_empty() {
+        let markers = unfinished.open().len();
+        let commits = lost_deletions::find_commits(source, copy, copied, &aborted, markers).await?;
+        aborted.retain(|producer_id, _| !commits.contains(producer_id));
+    }
+    // The source still delivers the commit markers that it has. If no transaction has aborted, the
+    // caller commits all of them without markers.
+    let writes_commits = removed != Removed::Aborts && !aborted.is_empty();
+    let mut pending = BTreeMap::new();
+    for (producer_id, open) in unfinished.open() {
+        if aborted.contains_key(producer_id) {
+            pending.insert(*producer_id, (open.epoch, Decision::Abort));
+        } else if writes_commits {
+            pending.insert(*producer_id, (open.epoch, Decision::Commit));
+        }
     }
     Ok(LostMarkers { pending, has_taken_offset: false })
 }

@@ -33,6 +33,7 @@ pub(crate) mod difference;
 mod identity;
 pub(crate) mod lineage;
 pub(crate) mod log;
+mod lost_deletions;
 mod lost_markers;
 pub(crate) mod moment;
 pub(crate) mod offsets;

@@ -20,7 +20,7 @@ use super::log::{
     ClusterLog, History, Log, Page, RemoteLog, TombstoneHorizon, read_undecided_with_history,
     read_with_history,
 };
-use super::lost_markers::{self, LostMarkers};
+use super::lost_markers::{self, LostMarkers, Removed};
 use super::plan::{PartitionPlan, TopicPlan};
 use super::session::Session;
 use super::{compare, schemas};
@@ -318,7 +318,18 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
             return Ok(None);
         }
         let (source, unfinished) = (self.source, &self.state.unfinished);
-        let lost = lost_markers::find(source, &self.copy, unfinished, from, are_removed).await?;
+        let horizon = history.compaction_decided.tombstones_removed_below;
+        let removed = if !are_removed {
+            Removed::Aborts
+        } else if unfinished.open().values().any(|open| open.first_offset < horizon) {
+            Removed::Tombstones
+        } else {
+            Removed::Markers
+        };
+        let copied = self.comparable_offsets(history);
+        let lost = lost_markers::find(source, &self.copy, unfinished, copied, removed).await?;
+        // An abort also hides tombstones, which the source may have applied and removed.
+        self.is_search_due |= removed == Removed::Tombstones && !lost.is_empty();
         if are_removed && lost.is_empty() {
             // These transactions have committed, but the source may have removed their markers.
             self.end_unfinished(Some(from)).await?;
@@ -405,13 +416,18 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         history: &PartitionHistory,
         uncopied: UncopiedTombstones,
     ) -> Result<(), Error> {
-        // Records below the log start offset may have been removed by retention, so their absence
-        // does not imply a deleted key.
-        let start = if self.is_compacted_only { 0 } else { history.ends.log_start_offset };
-        let copied = start.max(self.state.start)..self.state.end;
+        let copied = self.comparable_offsets(history);
         self.tombstones =
             compare::missed_tombstones(self.source, &self.copy, copied, uncopied).await?;
         Ok(())
+    }
+
+    /// Returns the copied offsets at which only compaction can have removed a source's record.
+    fn comparable_offsets(&self, history: &PartitionHistory) -> Range<u64> {
+        // Records below the log start offset may have been removed by retention, so their absence
+        // does not imply a deleted key.
+        let start = if self.is_compacted_only { 0 } else { history.ends.log_start_offset };
+        start.max(self.state.start)..self.state.end
     }
 
     async fn append(
