@@ -76,7 +76,7 @@ impl World {
             }
         }
         assert_eq!(output.code, 0, "{restore}: {output:?}");
-        self.note(format!("{restore} has planned {:?}", output.plan));
+        self.note(format!("{restore} has planned {:?} {}", output.plan, output.stderr));
         let (target, _) = self.restored.as_ref().unwrap();
         self.check_copy(target, Rewrite::Restore, until).await;
         if self.has(Feature::Queues) {

@@ -115,6 +115,29 @@ async fn a_point_in_time_restore_ends_before_all_overlapping_transactions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_group_does_not_fall_back_to_an_offset_whose_output_lay_behind_an_open_transaction() {
+    let (source, target, mut other, mut copier) = start_with_two_producers("-p 2").await;
+    let (_dir, path) = backup_dir();
+    source.produce_at("input", 10).await;
+    other.write_at(1, "open", 20).await;
+    copier.write_at(1, "output", 40).await;
+    copier.send_offset("copier", "t", 0, 1).await;
+    copier.commit().await;
+    source.wait_for_end_offset("t", 1, 3).await;
+    source.run_ok(&format!("backup create {path}")).await;
+    other.commit().await;
+    source.wait_for_end_offset("t", 1, 4).await;
+    source.run_ok(&format!("backup create {path}")).await;
+
+    let until = protocol::timestamp::to_text(30);
+    target
+        .run_ok(&format!("backup restore {path} --until {until} --accept-loss transactions"))
+        .await;
+    assert_eq!((&*target.visible("t", 0).await, &*target.visible("t", 1).await), ("input", ""));
+    assert_eq!(target.topic("t").await.unwrap().groups[&("copier".into(), 0)].0, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_that_spans_an_open_one_is_in_the_backup_and_waits_for_the_next_pass() {
     let (source, restored, mut a, mut b) = start_with_two_producers("-p 1").await;
     let (_dir, path) = backup_dir();

@@ -134,7 +134,9 @@ async fn find_earlier(
         if is_covered(|saved| saved.offsets_end.unwrap_or(u64::MAX)) {
             return Ok(Some(Snapshot { replaced_offsets: None, ..earlier }));
         }
-        if is_covered(SavedPartition::stable_end) {
+        // Only a backup without a moment has lowered its offsets to what precedes its open
+        // transactions. At a moment, output can be committed behind one.
+        if earlier.moment_ms.is_none() && is_covered(SavedPartition::stable_end) {
             return Ok(Some(earlier));
         }
     }
