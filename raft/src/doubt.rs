@@ -2,8 +2,8 @@
 //!
 //! The last sync may have completed although its entries are invalid, and a saved commit position
 //! may be ahead of the log. After an accepted loss in a file that all logs share, or in a
-//! [stale directory](crate::adapter::generations), any entry may be missing. The replica then votes for no
-//! log below those entries, including its own.
+//! [stale directory](crate::adapter::generations), any entry may be missing. The replica then votes
+//! for no log below those entries, including its own.
 //!
 //! Invariant: only reports lower that floor, and no timer does: those of all other voters or, if
 //! the end is unknown, that of a current leader. Voters that lack the entries and form a majority

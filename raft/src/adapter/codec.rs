@@ -63,8 +63,8 @@ impl RpcKind {
     pub(crate) const GAP_REPORT: u8 = 9;
     /// The `kind` byte of a damaged replica's request: see [`crate::peer_log`].
     pub(crate) const HEAL: u8 = 11;
-    /// The `kind` byte of an announcement: see [`crate::adapter::generations`]. Version 0.7 rejects it as
-    /// unknown.
+    /// The `kind` byte of an announcement: see [`crate::adapter::generations`]. Version 0.7
+    /// rejects it as unknown.
     pub(crate) const GENERATION: u8 = 12;
 
     pub(crate) fn byte(self) -> u8 {

@@ -90,7 +90,7 @@ fn produce_reads_every_format_however_it_was_saved() {
             topic.assert_stores(flags, content, keyed);
         }
     }
-    topic.assert_stores("--input csv --key-field id", table.replacen('\n', "\r", 2), keyed);
+    topic.assert_stores("--input csv --key-field id", table.replace('\n', "\r"), keyed);
     let ansi = b"id;name\r\n1;Zo\xeb\r\n2;\"a;b\"\r\n";
     topic.assert_stores("--input csv --key-field id --encoding windows-1252", ansi, keyed);
     topic.assert_stores("--input csv --null-marker -", "a,b\n-,\n", "={\"a\":null,\"b\":\"\"}\n");

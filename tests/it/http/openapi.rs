@@ -122,7 +122,7 @@ async fn every_write_evaluates_a_precondition_or_refuses_it() {
             continue;
         }
         let is_key = path.contains("{key}");
-        let query = if path.ends_with("{topic}/records") { "?partition=0" } else { "" };
+        let query = if path == "/v1/topics/{topic}/records" { "?partition=0" } else { "" };
         let line =
             format!("{} {}{query}", method.to_uppercase(), parameter.replace_all(&path, "0"));
         let has_body = operation["requestBody"].is_object();

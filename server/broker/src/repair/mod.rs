@@ -10,8 +10,9 @@
 //!          ── `discard`, `recover` and `compare::choice` carry out an operator's consent
 //! ```
 //!
-//! The tables of [`raft::Standing`], [`sources`] and [`plan`] are the policy, and `cases/` has their examples.
-//! Every action verifies first and deletes last, so it can be interrupted and repeated.
+//! The tables of [`raft::Standing`], [`sources`] and [`plan`] are the policy, and `cases/` has
+//! their examples. Every action verifies first and deletes last, so it can be interrupted and
+//! repeated.
 //!
 //! | invariant | held by |
 //! |---|---|

@@ -132,8 +132,8 @@ impl Tiering {
         topic.settings.tier_policy()
     }
 
-    /// Returns the current metadata if it has this policy. With older metadata, a leader could end a
-    /// tier that is wanted, or evict records that the end of the tier then deletes.
+    /// Returns the current metadata if it has this policy. With older metadata, a leader could end
+    /// a tier that is wanted, or evict records that the end of the tier then deletes.
     async fn confirm(
         &self,
         partition: &Partition,

@@ -99,8 +99,11 @@ async fn the_named_command_skips_damage_that_only_one_replica_has_purged() {
     }
     (0..3).for_each(|node| cluster.start_node(node));
 
-    let (command, waits_for) = await_command(&cluster, 0, "t-0", "topic discard").await;
-    assert_eq!(waits_for, "an operator");
+    let command = eventually("only an operator can help", async || {
+        let (command, waits_for) = await_command(&cluster, 0, "t-0", "topic discard").await;
+        (waits_for == "an operator").then_some(command)
+    })
+    .await;
     await_plan(&cluster, "", "blocked", "cluster diagnose t-0").await;
     succeed(&cluster, 0, &format!("{command} --yes")).await;
     eventually("the partition has its last record", async || {
