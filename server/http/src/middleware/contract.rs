@@ -253,6 +253,8 @@ mod tests {
             ("DELETE /subjects/{subject}", "permanent=true&force=False", true),
             ("DELETE /subjects/{subject}", "dryRun=true", false),
             ("DELETE /mode/{subject}", "recursive=true", false),
+            ("POST /topics/{topic}", "async=true", true),
+            ("POST /topics/{topic}/partitions/{partition}", "async=false", true),
             ("HEAD /v1/topics", "_=1", true),
             ("HEAD /v1/topics", "prefix=a", false),
             ("GET /healthz", "t=1", true),

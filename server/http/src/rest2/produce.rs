@@ -85,6 +85,7 @@ impl BodyFormat for V2Format {
     post, path = "/topics/{topic}", tag = "v2",
     params(
         TopicPath,
+        ("async" = Option<bool>, Query, description = "Strimzi's permission to respond early; the response still waits for the acknowledgement"),
         ("Idempotency-Key" = Option<String>, Header, description = "Identifies the request for deduplication; 1 to 256 bytes"),
     ),
     request_body(description = "Records", content(
@@ -114,6 +115,7 @@ pub(super) async fn to_topic(
     params(
         TopicPath,
         ("partition" = u32, Path, description = "The partition"),
+        ("async" = Option<bool>, Query, description = "Strimzi's permission to respond early; the response still waits for the acknowledgement"),
         ("Idempotency-Key" = Option<String>, Header, description = "Identifies the request for deduplication; 1 to 256 bytes"),
     ),
     request_body(description = "Records", content(
