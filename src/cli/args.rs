@@ -16,10 +16,17 @@ const EXIT_CODES: &str = "Exit codes: see `ottla --help`";
 /// Parses the arguments of this process. For a help request or a usage error, prints the text and
 /// returns the exit code as the error.
 pub(crate) fn parse() -> Result<Cli, ExitCode> {
+    let parse_with = |command: &mut Command, args: &[OsString]| {
+        Cli::from_arg_matches(&command.try_get_matches_from_mut(args)?)
+    };
+    // To lay out the help takes longer than to parse, so only a line that fails pays for it.
+    let mut plain = Cli::command();
+    let args = spellings::translate(&plain, std::env::args_os().collect());
+    if let Ok(cli) = parse_with(&mut plain, &args) {
+        return Ok(cli);
+    }
     let mut command = command();
-    let args = spellings::translate(&command, std::env::args_os().collect());
-    let matches = command.try_get_matches_from_mut(&args);
-    let error = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
+    let error = match parse_with(&mut command, &args) {
         Ok(cli) => return Ok(cli),
         Err(error) => with_hint(error, &command, &args),
     };
