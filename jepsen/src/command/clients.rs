@@ -60,6 +60,7 @@ fn run_clients(arguments: Arguments) -> io::Result<Report> {
     let Arguments { programs, profile, seed, environment, binary, dir } = arguments;
     let common = CommonArguments::for_clients(environment, binary, dir);
     let supported = common.supported_faults()?;
+    supported.report_left_out(jepsen::fault::Kind::ALL);
     let schedule = clients::schedule(profile, seed, &supported.kinds);
     print_line(format_args!(
         "seed {seed}, {} faults on {}",

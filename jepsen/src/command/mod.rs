@@ -58,8 +58,10 @@ fn cargo(subcommand: &str) -> Command {
 
 /// Builds the server; `options` go to `cargo build`.
 fn build_server(options: &[&str]) -> io::Result<()> {
-    let status =
-        cargo("build").args(["--workspace", "--bin", "ottla", "--quiet"]).args(options).status()?;
+    // These give every crate the features that it has in the tour and the tests, whose build is
+    // then reused.
+    let shared = ["--workspace", "--features=server-broker/openapi"];
+    let status = cargo("build").args(shared).arg("--bin=ottla").args(options).status()?;
     if status.success() {
         Ok(())
     } else {

@@ -125,6 +125,20 @@ pub(super) struct SupportedFaults {
     pub(super) kinds: Vec<Kind>,
 }
 
+impl SupportedFaults {
+    /// Names the faults among `wanted` that the run leaves out.
+    pub(super) fn report_left_out(&self, wanted: &[Kind]) {
+        for kind in wanted.iter().filter(|kind| !self.kinds.contains(kind)) {
+            print_line(describe_unsupported(*kind));
+        }
+    }
+}
+
+fn describe_unsupported(kind: Kind) -> String {
+    let needs: Vec<&str> = kind.needs().iter().map(|need| need.name()).collect();
+    format!("{kind} is not supported in this environment (needs {})", needs.join(" and "))
+}
+
 impl CommonArguments {
     /// Returns the settings that all runs of a soak test share.
     pub(super) fn for_soak(environment: Option<Ground>) -> Self {
@@ -192,15 +206,7 @@ impl CommonArguments {
             | Prerequisite::Clock) => findings.missing(machine).is_some(),
         };
         let allowed = |kind: &Kind| !kind.needs().iter().copied().any(is_missing);
-        let (kinds, unsupported): (Vec<Kind>, Vec<Kind>) =
-            Kind::ALL.iter().copied().partition(allowed);
-        for kind in unsupported {
-            let needs: Vec<&str> = kind.needs().iter().map(|need| need.name()).collect();
-            print_line(format_args!(
-                "not supported in this environment: {kind} (needs {})",
-                needs.join(" and ")
-            ));
-        }
+        let kinds = Kind::ALL.iter().copied().filter(allowed).collect();
         Ok(SupportedFaults { environment, kinds })
     }
 
@@ -261,13 +267,16 @@ pub(crate) fn run_command(arguments: RunArguments) -> ExitCode {
     let seed = common.seed();
     let settings = common.supported_faults().and_then(|supported| {
         let time = common.time.or(profile.map(Profile::time)).unwrap_or(Duration::from_secs(150));
+        let RequestedFaults { wanted, explicit } = requested_faults(&faults, &supported.kinds)?;
+        supported.report_left_out(&wanted);
         let schedule = if let Some(profile) = profile {
             Schedule::for_profile(profile, seed, time, &supported.kinds)
         } else {
             let minority = u32::from(common.nodes.saturating_sub(1) / 2);
-            Schedule::random(seed, time, &requested_faults(&faults, &supported.kinds)?, minority)
+            let mut kinds = wanted;
+            kinds.retain(|kind| supported.kinds.contains(kind));
+            Schedule::random(seed, time, &kinds, minority)
         };
-        let explicit = explicit_faults(&faults, &supported.kinds)?;
         let mut settings = common.settings(supported.environment, seed, time, schedule)?;
         settings.required = match profile {
             Some(profile) if !only_possible => {
@@ -292,29 +301,32 @@ fn needs_only_machine(kind: Kind) -> bool {
     kind.needs().iter().all(|need| need.is_machine_capability())
 }
 
-/// Returns the faults that were requested individually. The run continues until each of them has
-/// had an effect, whereas faults requested by class are only picked at random.
-fn explicit_faults(faults: &[String], supported: &[Kind]) -> io::Result<Vec<Kind>> {
-    let mut kinds = Vec::new();
-    for name in faults.iter().filter(|name| *name != "none") {
-        if let [kind] = Kind::named(name).map_err(io::Error::other)?.as_slice() {
-            kinds.push(*kind);
-        }
-    }
-    kinds.retain(|kind| supported.contains(kind));
-    Ok(kinds)
+/// The faults that `--faults` selects.
+#[derive(Debug, PartialEq, Eq)]
+struct RequestedFaults {
+    /// All of them, supported or not. The run picks among the supported ones at random.
+    wanted: Vec<Kind>,
+    /// Those that were named individually. The run continues until each has had an effect.
+    explicit: Vec<Kind>,
 }
 
-fn requested_faults(faults: &[String], supported: &[Kind]) -> io::Result<Vec<Kind>> {
-    if faults.is_empty() {
-        return Ok(supported.to_vec());
+/// Resolves the names of faults and classes. A name without any supported fault is an error,
+/// because the run would pass without testing it.
+fn requested_faults(names: &[String], supported: &[Kind]) -> io::Result<RequestedFaults> {
+    let wanted = if names.is_empty() { Kind::ALL.to_vec() } else { Vec::new() };
+    let mut requested = RequestedFaults { wanted, explicit: Vec::new() };
+    for name in names.iter().filter(|name| *name != "none") {
+        let kinds = Kind::named(name).map_err(io::Error::other)?;
+        if !kinds.iter().any(|kind| supported.contains(kind)) {
+            let reasons: Vec<String> = kinds.into_iter().map(describe_unsupported).collect();
+            return Err(io::Error::other(reasons.join("; ")));
+        }
+        if let [kind] = kinds.as_slice() {
+            requested.explicit.push(*kind);
+        }
+        requested.wanted.extend(kinds);
     }
-    let mut kinds = Vec::new();
-    for name in faults.iter().filter(|name| *name != "none") {
-        kinds.extend(Kind::named(name).map_err(io::Error::other)?);
-    }
-    kinds.retain(|kind| supported.contains(kind));
-    Ok(kinds)
+    Ok(requested)
 }
 
 pub(crate) fn replay(arguments: ReplayArguments) -> ExitCode {
@@ -348,9 +360,7 @@ pub(crate) fn scenario(arguments: ScenarioArguments) -> ExitCode {
         let schedule = scenario.schedule(seed);
         let kinds = schedule.kinds();
         if let Some(unsupported) = kinds.iter().find(|kind| !supported.kinds.contains(kind)) {
-            return Err(io::Error::other(format!(
-                "{unsupported} is not supported in this environment"
-            )));
+            return Err(io::Error::other(describe_unsupported(*unsupported)));
         }
         let time = common.time.unwrap_or(Duration::ZERO);
         common.settings(supported.environment, seed, time, schedule)
@@ -402,5 +412,25 @@ fn check_run(outcome: &RunOutcome) -> ExitCode {
         Ok(Verdict::Invalid) => ExitCode::FAILURE,
         Ok(Verdict::Unknown) => ExitCode::from(EXIT_UNKNOWN),
         Err(error) => report_failure(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_named_fault_that_cannot_be_injected_is_refused() {
+        let supported = Kind::named("kill-leader").unwrap();
+        let request = |name: &str| requested_faults(&[name.to_owned()], &supported);
+        let only = RequestedFaults { wanted: supported.clone(), explicit: supported.clone() };
+        assert_eq!(request("kill-leader").unwrap(), only);
+        let class = RequestedFaults { wanted: Kind::named("kill").unwrap(), explicit: Vec::new() };
+        assert_eq!(request("kill").unwrap(), class);
+        assert_eq!(request("none").unwrap().wanted, []);
+        for name in ["bucket-outage", "partition"] {
+            let error = request(name).unwrap_err().to_string();
+            assert!(error.contains("is not supported in this environment"), "{error}");
+        }
     }
 }

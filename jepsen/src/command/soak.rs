@@ -97,6 +97,7 @@ impl<'a> SoakSession<'a> {
                 format!("{kind} is not supported in this environment; remove it from --goals");
             return Err(io::Error::other(message));
         }
+        supported.report_left_out(jepsen::fault::Kind::ALL);
         let server = identity(&binary)?;
         Ok(Self {
             arguments,

@@ -150,7 +150,7 @@ fn kills_and_partitions_on_loopback_lose_no_records() {
 fn the_command_of_the_readmes_kills_leaders_and_writes_a_report() {
     let readmes = [include_str!("../../../README.md"), include_str!("../../README.md")];
     let [arguments, repeated] = readmes.map(|page| {
-        let (_, rest) = page.split_once("cargo run --profile checked -p jepsen -- ").unwrap();
+        let (_, rest) = page.split_once("\ncargo jepsen ").unwrap();
         rest.split(['#', '\n']).next().unwrap().split_whitespace().collect::<Vec<_>>()
     });
     assert_eq!(arguments, repeated);
