@@ -48,6 +48,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, RwLock, Weak};
 use std::time::Duration;
 use storage::{Fault, GroupId, MemoryPart, Store, Term, planted};
+use thread_safe::ThreadSafe;
 use tokio::sync::{OwnedMutexGuard, Semaphore, watch};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -100,7 +101,7 @@ pub struct NodeOptions {
 }
 
 /// A handle to the Raft node of this process. Clones refer to the same node.
-#[derive(Clone)]
+#[derive(Clone, ThreadSafe)]
 pub struct Node {
     inner: Arc<Inner>,
 }

@@ -32,6 +32,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::available_parallelism;
 use std::time::Instant;
+use thread_safe::ThreadSafe;
 
 /// The key of the row in [`Table::Node`] that records the engine kind.
 const ENGINE_KEY: &[u8] = b"engine";
@@ -80,7 +81,7 @@ pub struct StoreOptions {
 /// A handle to all logs of a node. Clones refer to the same store. When the last handle is dropped,
 /// the queued operations are executed and the commit threads exit. Only [`Store::close`] records a
 /// clean shutdown.
-#[derive(Clone)]
+#[derive(Clone, ThreadSafe)]
 pub struct Store {
     inner: Arc<Inner>,
 }

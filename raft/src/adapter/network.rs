@@ -46,6 +46,7 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use storage::{Index, Position, Term};
+use thread_safe::ThreadSafe;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -66,7 +67,7 @@ const REORDER_PAUSE: Duration = Duration::from_secs(5);
 const MARKER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The factory for one group's per-peer clients.
-#[derive(Clone)]
+#[derive(Clone, ThreadSafe)]
 pub(crate) struct Network {
     pub(crate) transport: Transport,
     pub(crate) generations: Arc<Generations>,

@@ -17,10 +17,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::Duration;
 use storage::{GroupId, Index, Log, Marker, Note, Offset, Position, surplus_checkpoints};
+use thread_safe::ThreadSafe;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 /// Shared by log store, state machine, snapshot builder and supervisor of one replica.
+#[derive(ThreadSafe)]
 pub(crate) struct Replica {
     pub(crate) group: GroupId,
     pub(crate) log: Log,

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::pack::{self, PackIndex};
 use storage::{Fault, FlushPolicy, GroupId, Header, Index, Log, Offset, Roll, Term, planted};
+use thread_safe::ThreadSafe;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -81,7 +82,7 @@ pub struct ReplicaProgress {
 }
 
 /// A handle to a Raft group. Clones refer to the same group.
-#[derive(Clone)]
+#[derive(Clone, ThreadSafe)]
 pub struct Group {
     pub(crate) inner: Arc<Inner>,
 }

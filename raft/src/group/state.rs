@@ -23,6 +23,7 @@ use openraft::async_runtime::WatchReceiver;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use storage::{GroupId, Log, Term};
+use thread_safe::ThreadSafe;
 use tokio::sync::{RwLock, watch};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -55,6 +56,7 @@ impl ForcedPacing {
 }
 
 /// The state shared by all handles to a group.
+#[derive(ThreadSafe)]
 pub(crate) struct Inner {
     pub(crate) id: GroupId,
     pub(crate) name: String,

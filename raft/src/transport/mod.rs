@@ -87,6 +87,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::GroupId;
+use thread_safe::ThreadSafe;
 use tokio::sync::broadcast;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
@@ -109,7 +110,7 @@ pub struct TransportOptions {
 }
 
 /// All peer connections of a node. Clones refer to the same transport.
-#[derive(Clone)]
+#[derive(Clone, ThreadSafe)]
 pub struct Transport {
     local: Arc<LocalNodeContext>,
     peers: Arc<Peers>,

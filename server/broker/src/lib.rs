@@ -131,10 +131,11 @@ use server_core::error::Error;
 use server_core::tasks::Tasks;
 use std::fmt;
 use std::sync::Arc;
+use thread_safe::ThreadSafe;
 use tokio::time::Instant;
 
 /// A handle to a broker. Clones refer to the same broker.
-#[derive(Clone)]
+#[derive(Clone, ThreadSafe)]
 pub struct Broker {
     components: Arc<BrokerComponents>,
 }

@@ -94,6 +94,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use storage::planted;
+use thread_safe::ThreadSafe;
 use tokio::time::Instant;
 
 /// The bytes that a lookup by time reads at once to pass markers and aborted records.
@@ -224,7 +225,7 @@ pub struct PartitionFetchResult {
 }
 
 /// The replica of a partition on this node.
-#[derive(Clone)]
+#[derive(Clone, ThreadSafe)]
 pub struct Partition {
     group: Group,
     node: NodeId,

@@ -14,6 +14,7 @@ use std::panic::resume_unwind;
 use std::sync::{Arc, LazyLock};
 use std::thread::available_parallelism;
 use std::time::Duration;
+use thread_safe::ThreadSafe;
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinHandle};
@@ -111,7 +112,7 @@ pub fn in_background<T: Send + 'static>(
 }
 
 /// The set of tasks of a process. Clones share the same set.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, ThreadSafe)]
 pub struct Tasks {
     tracker: TaskTracker,
     stop: CancellationToken,

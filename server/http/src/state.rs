@@ -23,6 +23,7 @@ use server_core::tasks::Tasks;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
+use thread_safe::ThreadSafe;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -38,10 +39,11 @@ const LAST_STABLE_OFFSET: HeaderName = HeaderName::from_static("last-stable-offs
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A handle to the shared state of the HTTP interface.
-#[derive(Clone)]
+#[derive(Clone, ThreadSafe)]
 pub(super) struct HttpState(Arc<Inner>);
 
 /// The shared state behind a [`HttpState`].
+#[derive(ThreadSafe)]
 pub(super) struct Inner {
     /// The broker that serves all requests.
     pub(super) broker: Broker,

@@ -15,6 +15,7 @@ use std::net::IpAddr;
 use std::ops::Deref;
 use std::sync::atomic::AtomicI16;
 use std::sync::{Arc, OnceLock};
+use thread_safe::ThreadSafe;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -23,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 pub(super) struct KafkaState(Arc<Inner>);
 
 /// The contents of a [`KafkaState`].
+#[derive(ThreadSafe)]
 pub(super) struct Inner {
     /// The broker that serves the requests.
     pub(super) broker: Broker,
@@ -83,6 +85,7 @@ impl KafkaState {
 }
 
 /// The client at the other end of a connection.
+#[derive(ThreadSafe)]
 pub(super) struct Client {
     pub(super) state: KafkaState,
     /// The name of the listener that the client connected to. Responses contain the broker

@@ -25,6 +25,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use thread_safe::ThreadSafe;
 
 /// The index of packs that a log reads from, and the position of its entry.
 #[derive(Clone)]
@@ -34,6 +35,7 @@ pub(super) struct ActivePacks {
 }
 
 /// The state of one log, shared by its readers and its writer.
+#[derive(ThreadSafe)]
 pub(crate) struct LogCore {
     group: GroupId,
     pub(super) key: LogKey,

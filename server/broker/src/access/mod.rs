@@ -53,6 +53,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
+use thread_safe::ThreadSafe;
 use tokio::time::Instant;
 
 pub use audit::{AuditOutcome, check_audit_file};
@@ -93,6 +94,7 @@ pub struct AccessOptions {
 }
 
 /// The authentication, authorization, quota and audit service of a broker.
+#[derive(ThreadSafe)]
 pub struct Access {
     router: Arc<Router>,
     cluster: Arc<Cluster>,

@@ -134,12 +134,14 @@ use server_core::tasks::boxed;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock, Weak};
+use thread_safe::ThreadSafe;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 /// This node's interface to the cluster's metadata and administration.
+#[derive(ThreadSafe)]
 pub struct Cluster {
     router: Arc<Router>,
     replicas: Arc<Replicas>,

@@ -94,6 +94,7 @@ use server_core::tasks::{Tasks, boxed};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use thread_safe::ThreadSafe;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
@@ -107,6 +108,7 @@ const WAITING_HEARTBEATS_MAX: usize = 256;
 const LOCAL_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The consumer groups of the cluster, and the coordinators on this node.
+#[derive(ThreadSafe)]
 pub struct ConsumerGroups {
     router: Arc<Router>,
     replicas: Arc<Replicas>,

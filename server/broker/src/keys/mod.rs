@@ -32,11 +32,13 @@ use server_core::partition::{KeyPage, KeyQuery};
 use server_core::record_keys::{KEY_BYTES_MAX, KeyPlacement, KeyRecord, KeyVersion, quote_key};
 use server_core::tasks::{Tasks, boxed};
 use std::sync::Arc;
+use thread_safe::ThreadSafe;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 use watch::Watches;
 
 /// The interface for requests by key.
+#[derive(ThreadSafe)]
 pub struct Keys {
     router: Arc<Router>,
     replicas: Arc<Replicas>,

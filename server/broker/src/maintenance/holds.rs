@@ -25,6 +25,7 @@ use server_core::tasks::boxed;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use thread_safe::ThreadSafe;
 use tokio::time::Instant;
 
 /// The time that a broker has to respond to [`GetHeldTopics`].
@@ -116,6 +117,7 @@ plain_messages!(GetHeldTopics, HeldTopics);
 declare_call!(GetHeldTopics => HeldTopics, 62, Safe);
 
 /// Finds and reports the holds on partitions.
+#[derive(ThreadSafe)]
 pub struct Holds {
     router: Arc<Router>,
     replicas: Arc<Replicas>,

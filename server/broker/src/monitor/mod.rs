@@ -61,6 +61,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::{DiskState, DurationCounts, Durations, Log};
+use thread_safe::ThreadSafe;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use traces::Traces;
 use uuid::Uuid;
@@ -77,6 +78,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 const DELAY_PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The monitoring data of this node.
+#[derive(ThreadSafe)]
 pub struct Monitor {
     router: Arc<Router>,
     replicas: Arc<Replicas>,

@@ -20,11 +20,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use storage::planted;
+use thread_safe::ThreadSafe;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 /// The leader of a queue in one partition.
+#[derive(ThreadSafe)]
 pub struct QueueLeader {
     pub(super) queue_name: String,
     pub(super) queue_id: u64,

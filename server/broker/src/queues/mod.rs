@@ -72,6 +72,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use storage::MemoryPart;
+use thread_safe::ThreadSafe;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
@@ -82,6 +83,7 @@ const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 type Subscription = (u64, Vec<uuid::Uuid>);
 
 /// The queues of the cluster, and their leaders on this node.
+#[derive(ThreadSafe)]
 pub struct Queues {
     this: Weak<Self>,
     router: Arc<Router>,

@@ -47,9 +47,11 @@ use server_core::tasks::{Tasks, blocking};
 use std::io;
 use std::sync::{Arc, Weak};
 use storage::Store;
+use thread_safe::ThreadSafe;
 use tokio::time::Instant;
 
 /// Finds, explains and repairs the flaws of replicas.
+#[derive(ThreadSafe)]
 pub struct Repairs {
     this: Weak<Self>,
     router: Arc<Router>,

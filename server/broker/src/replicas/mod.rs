@@ -130,6 +130,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use sticky_partitioner::RoundRobinSlots;
 use storage::{MemoryPart, Store};
+use thread_safe::ThreadSafe;
 use tokio::time::Instant;
 use traffic::Traffic;
 use uuid::Uuid;
@@ -141,6 +142,7 @@ pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const FETCH_BYTES_MAX: usize = raft::transport::MESSAGE_BYTES_MAX / 16 * 15;
 
 /// The partitions of the cluster, and the replicas on this node.
+#[derive(ThreadSafe)]
 pub struct Replicas {
     router: Arc<Router>,
     store: Store,

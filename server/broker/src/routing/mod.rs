@@ -79,6 +79,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::planted;
+use thread_safe::ThreadSafe;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
@@ -137,6 +138,7 @@ type Retry = (AttemptFailure, Option<NodeId>);
 type AttemptResult = Result<Result<(), Error>, Retry>;
 
 /// Finds the leaders of Raft groups and sends calls to them.
+#[derive(ThreadSafe)]
 pub(crate) struct Router {
     node: Node,
     images: watch::Receiver<Arc<Image>>,

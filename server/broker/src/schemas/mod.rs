@@ -27,6 +27,7 @@ use server_core::registry::{Catalog, RegistryError, StoredSchema, topic_name};
 use server_core::tasks::blocking;
 use std::sync::Arc;
 use storage::{MemoryPart, planted};
+use thread_safe::ThreadSafe;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
@@ -34,6 +35,7 @@ use tokio::time::{Instant, timeout_at};
 const EVALUATIONS_MAX: usize = 4;
 
 /// The schema registry, on any node.
+#[derive(ThreadSafe)]
 pub struct Schemas {
     router: Arc<Router>,
     replicas: Arc<Replicas>,

@@ -59,6 +59,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::MemoryPart;
 use sweep::Deletions;
+use thread_safe::ThreadSafe;
 use tokio::sync::{Notify, Semaphore};
 
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(10);
@@ -69,6 +70,7 @@ fn check_interval(config: &Config) -> Duration {
 }
 
 /// The tiered storage of a broker.
+#[derive(ThreadSafe)]
 pub struct Tiering {
     router: Arc<Router>,
     replicas: Arc<Replicas>,

@@ -61,9 +61,11 @@ use server_core::transaction::TransactionalId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage::MemoryPart;
+use thread_safe::ThreadSafe;
 use tokio::time::Instant;
 
 /// The transactions of the cluster, and their coordinators on this node.
+#[derive(ThreadSafe)]
 pub struct Transactions {
     router: Arc<Router>,
     replicas: Arc<Replicas>,

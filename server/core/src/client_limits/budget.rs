@@ -11,6 +11,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::MemoryPart;
+use thread_safe::ThreadSafe;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The granularity of memory accounting.
@@ -47,7 +48,7 @@ pub struct ConcurrencyPermit {
 }
 
 /// The limits that apply to one client. Every reservation is charged to all of the pools.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, ThreadSafe)]
 pub struct Budget {
     pools: Arc<[MemoryPool]>,
     /// The one among `pools` that both protocols share.

@@ -20,9 +20,10 @@ use crate::client_limits::MemoryPool;
 use crate::key_archive::IndexMemory;
 use std::sync::Arc;
 use storage::MemoryPart;
+use thread_safe::ThreadSafe;
 
 /// The budgets of a node, and the pools that both protocols share.
-#[derive(Debug)]
+#[derive(Debug, ThreadSafe)]
 pub struct NodeMemory {
     pub budgets: MemoryBudgets,
     /// The requests of clients, from their first byte until they are processed.

@@ -15,10 +15,11 @@ use raft::Offset;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use thread_safe::ThreadSafe;
 use tokio::sync::{RwLock, watch};
 
 /// Everything that a replica derives from its committed entries.
-#[derive(Default)]
+#[derive(Default, ThreadSafe)]
 pub struct PartitionState {
     pub producers: Arc<ProducerStateManager>,
     pub compactions: CompactionDecisions,

@@ -15,9 +15,11 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use hmac::{Hmac, KeyInit, Mac};
+use ring::pbkdf2;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256, Sha512};
 use std::fmt;
+use std::num::NonZeroU32;
 use subtle::ConstantTimeEq;
 
 /// The iteration count for new passwords. It is the minimum that clients accept, because with
@@ -66,19 +68,14 @@ impl Mechanism {
     }
 
     fn salted_password(self, password: &str, salt: &[u8], iterations: u32) -> Vec<u8> {
-        let password = password.as_bytes();
-        match self {
-            Self::Sha256 => {
-                let mut key = [0; 32];
-                pbkdf2::pbkdf2_hmac::<Sha256>(password, salt, iterations, &mut key);
-                key.to_vec()
-            }
-            Self::Sha512 => {
-                let mut key = [0; 64];
-                pbkdf2::pbkdf2_hmac::<Sha512>(password, salt, iterations, &mut key);
-                key.to_vec()
-            }
-        }
+        let (algorithm, mut key) = match self {
+            Self::Sha256 => (pbkdf2::PBKDF2_HMAC_SHA256, vec![0; 32]),
+            Self::Sha512 => (pbkdf2::PBKDF2_HMAC_SHA512, vec![0; 64]),
+        };
+        // The first iteration is unconditional, so none is the same as one.
+        let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
+        pbkdf2::derive(algorithm, iterations, salt, password.as_bytes(), &mut key);
+        key
     }
 }
 

@@ -45,6 +45,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use thread_safe::ThreadSafe;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -74,7 +75,7 @@ pub enum TlsRequirement {
 }
 
 /// A node's TLS files and the configuration derived from them.
-#[derive(Debug)]
+#[derive(Debug, ThreadSafe)]
 pub struct Tls {
     folder: PathBuf,
     node: NodeId,
