@@ -27,11 +27,12 @@ use super::repair::diagnose::Diagnose;
 use super::repair::discard::{DiscardEntries, HealAt, SettleLoss};
 use super::repair::recover::InspectReplicas;
 use super::replicas::{
-    AppendBatch, AppendKeyed, AppendLetter, AwaitReadable, BulkLetters, ClaimKey, Conditional,
-    ConfirmFollower, CopyBatches, CopyTransactions, CountRecords, DiskTopics, EndCopied,
-    FetchBatches, FindKey, FindOldest, GetExpiryEnd, GetHeldBack, GetHistory, GetStableEnds,
-    GetTail, GetTransactionHistory, QueryKey, ReadBatches, ReadForLeader, ReadReplica,
-    ReadUndecided, ReadWithMarkers, ReportDiskUsage, ReportScarceInodes, SkipRecords, TrimLog,
+    AppendBatch, AppendIdempotent, AppendLetter, AwaitReadable, BulkLetters, ClaimIdempotencyKey,
+    Conditional, ConfirmFollower, CopyBatches, CopyTransactions, CountRecords, DiskTopics,
+    EndCopied, FetchBatches, FindIdempotencyKey, FindOldest, GetExpiryEnd, GetHeldBack, GetHistory,
+    GetStableEnds, GetTail, GetTransactionHistory, QueryKey, ReadBatches, ReadForLeader,
+    ReadReplica, ReadUndecided, ReadWithMarkers, ReportDiskUsage, ReportScarceInodes, SkipRecords,
+    TrimLog,
 };
 use super::routing::{
     Call, ConfirmRevision, GetLeaders, GetPermit, reencode_reply, reencode_request,
@@ -89,9 +90,9 @@ pub const CALLS: &[Row] = &[
     codec::<FindOldest>(),
     codec::<GetLeaders>(),
     codec::<GetPermit>(),
-    codec::<AppendKeyed>(),
-    codec::<ClaimKey>(),
-    codec::<FindKey>(),
+    codec::<AppendIdempotent>(),
+    codec::<ClaimIdempotencyKey>(),
+    codec::<FindIdempotencyKey>(),
     codec::<GetLimits>(),
     codec::<GetPositions>(),
     codec::<GetStatus>(),
@@ -184,6 +185,6 @@ pub const CALLS: &[Row] = &[
     codec::<KeepIndex>(),
     codec::<ConfirmRevision>(),
     codec::<Conditional<AppendBatch>>(),
-    codec::<Conditional<AppendKeyed>>(),
+    codec::<Conditional<AppendIdempotent>>(),
     codec::<Conditional<AppendInTransaction>>(),
 ];

@@ -100,7 +100,7 @@ pub use repair::recover::{
     MetadataRecovery, MetadataReport, check_rejoin, record_recovery, rejoin_metadata, unknown_logs,
 };
 pub use replicas::EndCopied;
-pub use replicas::KeyedRequest;
+pub use replicas::IdempotentRequest;
 pub use replicas::ReadSource;
 pub use replicas::{
     Append, AppendOptions, AppendResult, Backlog, Durability, Fetch, Fetched, Idempotence,
@@ -109,7 +109,7 @@ pub use replicas::{
 };
 pub use routing::{LeaderRequirement, Leaders, NotServed};
 pub use schemas::{SchemaTopicOwner, Schemas};
-pub use server_core::coordinator::transactions::RequestKey;
+pub use server_core::coordinator::transactions::IdempotencyKey;
 pub use server_core::partition::{
     AbortedTransaction, FetchFrom, Freshness, LogEnds, OpenTransaction, PartitionRead, StableEnds,
 };

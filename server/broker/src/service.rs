@@ -31,11 +31,12 @@ use super::repair::diagnose::Diagnose;
 use super::repair::discard::{DiscardEntries, HealAt, SettleLoss};
 use super::repair::recover::InspectReplicas;
 use super::replicas::{
-    AppendBatch, AppendKeyed, AppendLetter, AwaitReadable, BulkLetters, ClaimKey, Conditional,
-    ConfirmFollower, CopyBatches, CopyTransactions, CountRecords, DiskTopics, EndCopied,
-    FetchBatches, FindKey, FindOldest, GetExpiryEnd, GetHeldBack, GetHistory, GetStableEnds,
-    GetTail, GetTransactionHistory, QueryKey, ReadBatches, ReadForLeader, ReadReplica,
-    ReadUndecided, ReadWithMarkers, ReportDiskUsage, ReportScarceInodes, SkipRecords, TrimLog,
+    AppendBatch, AppendIdempotent, AppendLetter, AwaitReadable, BulkLetters, ClaimIdempotencyKey,
+    Conditional, ConfirmFollower, CopyBatches, CopyTransactions, CountRecords, DiskTopics,
+    EndCopied, FetchBatches, FindIdempotencyKey, FindOldest, GetExpiryEnd, GetHeldBack, GetHistory,
+    GetStableEnds, GetTail, GetTransactionHistory, QueryKey, ReadBatches, ReadForLeader,
+    ReadReplica, ReadUndecided, ReadWithMarkers, ReportDiskUsage, ReportScarceInodes, SkipRecords,
+    TrimLog,
 };
 use super::routing::{
     Call, ConfirmRevision, GET_REVISION_KIND, GetLeaders, GetPermit, Lateness, NotServed, Peers,
@@ -121,8 +122,8 @@ impl PeerService {
                     terms,
                 ))
             }
-            AppendKeyed::KIND => {
-                let (mut call, terms) = raw.decode::<AppendKeyed>()?;
+            AppendIdempotent::KIND => {
+                let (mut call, terms) = raw.decode::<AppendIdempotent>()?;
                 _admitted = replicas.admission().produce(call.append.batch.bytes().len())?;
                 call.append = replicas.validate_append(&raw.target, call.append).await?;
                 Ok(raw.prepare_decoded(replicas, call, terms))
@@ -133,8 +134,8 @@ impl PeerService {
                 call.call = replicas.validate_append(&raw.target, call.call).await?;
                 Ok(raw.prepare_decoded(replicas, call, terms))
             }
-            Conditional::<AppendKeyed>::KIND => {
-                let (mut call, terms) = raw.decode::<Conditional<AppendKeyed>>()?;
+            Conditional::<AppendIdempotent>::KIND => {
+                let (mut call, terms) = raw.decode::<Conditional<AppendIdempotent>>()?;
                 _admitted = replicas.admission().produce(call.call.append.batch.bytes().len())?;
                 call.call.append = replicas.validate_append(&raw.target, call.call.append).await?;
                 Ok(raw.prepare_decoded(replicas, call, terms))
@@ -147,8 +148,8 @@ impl PeerService {
                 raw.prepare::<QueryKey>(replicas)
             }
             KeepIndex::KIND => raw.prepare::<KeepIndex>(replicas),
-            ClaimKey::KIND => raw.prepare::<ClaimKey>(replicas),
-            FindKey::KIND => raw.prepare::<FindKey>(replicas),
+            ClaimIdempotencyKey::KIND => raw.prepare::<ClaimIdempotencyKey>(replicas),
+            FindIdempotencyKey::KIND => raw.prepare::<FindIdempotencyKey>(replicas),
             AppendLetter::KIND => {
                 let (AppendLetter(call), terms) = raw.decode::<AppendLetter>()?;
                 _admitted = replicas.admission().produce(call.batch.bytes().len())?;

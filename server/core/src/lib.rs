@@ -6,7 +6,7 @@
 //!   coordinator            consumer groups and transactions
 //!   partition              one log to produce to and fetch from
 //!   producers transaction  what a partition knows of idempotent and transactional producers
-//!   key_archive            the idempotency keys that have left a partition's or coordinator's state
+//!   idempotency_archive    the idempotency keys that have left a partition's or coordinator's state
 //!   queue                  the progress of work queues in a partition
 //!   registry               the subjects and schemas of the schema registry
 //!   retention compaction   which records are kept
@@ -30,8 +30,8 @@ pub mod coordinator;
 pub mod error;
 pub mod fan_out;
 mod history;
+pub mod idempotency_archive;
 mod invariants;
-pub mod key_archive;
 pub mod loss;
 pub mod memory;
 pub mod metadata;

@@ -26,7 +26,7 @@ pub use id::{KEY_BYTES_MAX, NAME_BYTES_MAX, ProducerId};
 pub use sequencer::{
     ArchiveWork, Claim, ClaimResult, EarlierAttempt, GapWait, ProducerChange, ProducerStateManager,
 };
-pub use stamp::{KeyClaim, Stamp};
+pub use stamp::{IdempotencyClaim, Stamp};
 pub use table::{
     ProducerCheckpoint, ProducerMemoryUsage, ProducerSummary, SequenceRejection, Table,
 };

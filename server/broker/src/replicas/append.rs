@@ -21,7 +21,7 @@
 
 use super::normalize::{check_timestamp, missing_key, normalize_batch};
 use super::sticky_partitioner::RoundRobinSlot;
-use super::{AppendBatch, Durability, Idempotence, KeyedRequest, Produced, Replicas};
+use super::{AppendBatch, Durability, Idempotence, IdempotentRequest, Produced, Replicas};
 use crate::routing::Target;
 use bytes::Bytes;
 use futures::future::{FutureExt, join_all};
@@ -82,7 +82,7 @@ pub struct Append<'a> {
     compression: Compression,
     now_ms: i64,
     idempotence: Idempotence,
-    keyed: Option<KeyedRequest>,
+    keyed: Option<IdempotentRequest>,
     keyless: KeylessPartition,
     slot: Option<RoundRobinSlot>,
     /// The request's trace context, which is added to its records as a header for consumers.
@@ -206,16 +206,20 @@ impl<'a> Append<'a> {
     }
 
     /// Returns the identity of a request with an idempotency key.
-    pub fn identify(&self, user: &str, fingerprint: impl FnOnce() -> i32) -> Option<KeyedRequest> {
+    pub fn identify(
+        &self,
+        user: &str,
+        fingerprint: impl FnOnce() -> i32,
+    ) -> Option<IdempotentRequest> {
         let Idempotence::Key(key) = &self.idempotence else { return None };
         let image = self.replicas.router.image();
         let topic = (&self.name, &*self.topic);
-        KeyedRequest::new(&image, topic, self.fixed_partition, (user, key), fingerprint())
+        IdempotentRequest::new(&image, topic, self.fixed_partition, (user, key), fingerprint())
     }
 
     /// Returns an empty append to the same topic, which is one attempt of `request`.
     #[must_use]
-    pub fn attempt_of(&self, request: KeyedRequest) -> Self {
+    pub fn attempt_of(&self, request: IdempotentRequest) -> Self {
         Self {
             name: self.name.clone(),
             topic: Arc::clone(&self.topic),
@@ -589,7 +593,7 @@ impl Replicas {
         &self,
         topic: &Topic,
         PartitionBatches { target, batches, conditions, .. }: PartitionBatches,
-        keyed: Option<&KeyedRequest>,
+        keyed: Option<&IdempotentRequest>,
         options: AppendOptions,
     ) -> Vec<Result<Produced, Error>> {
         let AppendOptions { acks, expected_end, deadline } = options;

@@ -5,9 +5,9 @@
 //! its batch is appended with an idempotency key. Many letters can share the calls for each step,
 //! but never a claim or a batch, so an attempt recognizes an earlier one however that was grouped.
 
-use super::keys::ClaimKey;
+use super::idempotency_keys::ClaimIdempotencyKey;
 use super::request::Writer;
-use super::{AppendBatch, KeyedRequest, Produced, Replicas};
+use super::{AppendBatch, IdempotentRequest, Produced, Replicas};
 use crate::routing::{
     Call, Lateness, Message, NotServed, RetrySafety, Serve, Target, reject_trailing_bytes,
 };
@@ -63,7 +63,7 @@ impl Message for AppendLetter {
 #[derive(Debug, Clone)]
 pub(crate) enum BulkLetters {
     /// Reserves their keys, of which the partition is the home.
-    Claim(Vec<ClaimKey>),
+    Claim(Vec<ClaimIdempotencyKey>),
     /// Appends their batches. None enters the log before all earlier ones.
     Append(Vec<RecordBatch>),
 }
@@ -98,7 +98,7 @@ impl Call for BulkLetters {
 
 impl Message for BulkLetters {
     /// The claims, unless the call has batches.
-    type Control = Option<Vec<ClaimKey>>;
+    type Control = Option<Vec<ClaimIdempotencyKey>>;
 
     fn into_parts(self) -> (Self::Control, Vec<RecordBatch>) {
         match self {
@@ -121,9 +121,9 @@ fn layout_request(
     name: &TopicName,
     topic: &Topic,
     batch: &RecordBatch,
-) -> Option<KeyedRequest> {
+) -> Option<IdempotentRequest> {
     let identity = batch.producer_id().to_le_bytes();
-    KeyedRequest::new(image, (name, topic), None, ("", &identity), 0)
+    IdempotentRequest::new(image, (name, topic), None, ("", &identity), 0)
 }
 
 fn quorum_append(batch: RecordBatch) -> AppendBatch {
@@ -135,7 +135,7 @@ impl Replicas {
     /// partition that can recognize it.
     async fn first_layout(
         &self,
-        request: KeyedRequest,
+        request: IdempotentRequest,
         deadline: Instant,
     ) -> Result<Option<u32>, Error> {
         match request.claim(self, deadline).await {
@@ -186,7 +186,7 @@ impl Replicas {
     ) -> Result<Vec<usize>, Error> {
         let image = self.router.image();
         let metadata = image.topic(topic)?;
-        let mut by_home = BTreeMap::<GroupId, (Target, Vec<ClaimKey>)>::new();
+        let mut by_home = BTreeMap::<GroupId, (Target, Vec<ClaimIdempotencyKey>)>::new();
         let mut by_partition = BTreeMap::<u32, (Vec<usize>, Vec<RecordBatch>)>::new();
         for (index, (key, batch)) in letters.into_iter().enumerate() {
             if let Some(request) = layout_request(&image, topic, metadata, &batch) {
@@ -302,7 +302,7 @@ impl Serve<BulkLetters> for Replicas {
             BulkLetters::Claim(claims) => {
                 let mut served = Vec::with_capacity(claims.len());
                 for claim in claims {
-                    served.push(Serve::<ClaimKey>::serve(self, target, claim, deadline));
+                    served.push(Serve::<ClaimIdempotencyKey>::serve(self, target, claim, deadline));
                 }
                 let results = join_all(served);
                 results.await.into_iter().collect()

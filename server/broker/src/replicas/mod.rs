@@ -50,8 +50,8 @@ mod held_back;
 mod history;
 mod hosted;
 mod idempotence;
+mod idempotency_keys;
 mod key_queries;
-mod keys;
 mod leader_append;
 mod leader_local;
 mod letters;
@@ -90,11 +90,11 @@ pub(super) use follower_leases::ConfirmFollower;
 pub(super) use held_back::GetHeldBack;
 pub(super) use history::{GetHistory, GetTransactionHistory};
 pub use idempotence::Idempotence;
+pub use idempotency_keys::IdempotentRequest;
+pub(super) use idempotency_keys::{AppendIdempotent, ClaimIdempotencyKey, FindIdempotencyKey};
 pub(super) use key_queries::{
     Confirmation, KEY_WAIT_MAX, Purpose, QueryKey, page_of, undecided_key,
 };
-pub use keys::KeyedRequest;
-pub(super) use keys::{AppendKeyed, ClaimKey, FindKey};
 pub use leader_append::{LocalAppendResult, StartedAppend};
 pub use leader_local::{LocalPartition, LocalProduce, LocalRead, ReadLimits};
 pub(super) use letters::{AppendLetter, BulkLetters};
@@ -222,7 +222,7 @@ impl Replicas {
         topic: &Topic,
         target: &Target,
         (append, conditions): (AppendBatch, Vec<KeyCondition>),
-        keyed: Option<&KeyedRequest>,
+        keyed: Option<&IdempotentRequest>,
         deadline: Instant,
     ) -> Result<Produced, Error> {
         check_acks(&append.batch, append.acks)?;
@@ -232,9 +232,9 @@ impl Replicas {
         }
         let _permit = self.admission.produce(bytes)?;
         if append.is_one_shot() {
-            let bare_id = keyed.map_or(append.batch.producer_id(), KeyedRequest::bare_id);
-            let call = AppendKeyed { append, bare_id };
-            return Box::pin(self.append_keyed(target, call, conditions, deadline)).await;
+            let bare_id = keyed.map_or(append.batch.producer_id(), IdempotentRequest::bare_id);
+            let call = AppendIdempotent { append, bare_id };
+            return Box::pin(self.append_idempotent(target, call, conditions, deadline)).await;
         }
         if !conditions.is_empty() {
             let call = Conditional { call: append, conditions };

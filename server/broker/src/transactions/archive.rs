@@ -1,4 +1,4 @@
-//! The leader's use of a coordinator's [archive](server_core::key_archive) of idempotency keys.
+//! The leader's use of a coordinator's [archive](server_core::idempotency_archive) of idempotency keys.
 //!
 //! A request is looked up after its transaction has begun. By then, an earlier attempt that has
 //! committed is in the state or in the archive, and no other attempt can commit.
@@ -7,9 +7,9 @@ use super::Transactions;
 use super::coordinator::Leader;
 use crate::routing::NotServed;
 use raft::{Group, Offset};
-use server_core::coordinator::transactions::{self as state, RequestKey, key_reused};
+use server_core::coordinator::transactions::{self as state, IdempotencyKey, key_reused};
 use server_core::error::{Error, ErrorKind};
-use server_core::key_archive::{ArchiveContext, ArchivedKey};
+use server_core::idempotency_archive::{ArchiveContext, ArchivedIdempotencyKey};
 use std::time::Duration;
 
 /// The time for which the key of a transaction is remembered, as for a topic by default.
@@ -17,7 +17,7 @@ const IDEMPOTENCY_WINDOW: Duration = Duration::from_mins(10);
 
 impl Leader<'_> {
     /// Returns whether the archive has the request. Otherwise, makes room for its key.
-    pub(super) async fn is_archived(&self, key: RequestKey) -> Result<bool, NotServed> {
+    pub(super) async fn is_archived(&self, key: IdempotencyKey) -> Result<bool, NotServed> {
         let Transactions { replicas, cluster, .. } = self.transactions;
         let reader = &self.coordinator.state;
         let archive = &reader.archive;

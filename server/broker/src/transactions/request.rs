@@ -19,7 +19,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use protocol::api::{AppendedBatch, TransactionReceipt};
 use raft::GroupId;
 use server_core::coordinator::transactions::{
-    AbortCause, Action, BeginRequest, CommitRequest, Lease, Reply, RequestKey,
+    AbortCause, Action, BeginRequest, CommitRequest, IdempotencyKey, Lease, Reply,
 };
 use server_core::error::{Error, ErrorKind, WriteOutcome};
 use std::sync::Arc;
@@ -43,7 +43,7 @@ pub struct AtomicWrite<'a> {
     /// The offsets of a consumer group.
     pub offsets: Option<CommitOffsets>,
     /// The identity by which a retry of the request is recognized.
-    pub key: Option<RequestKey>,
+    pub key: Option<IdempotencyKey>,
 }
 
 /// Aborts a request's transaction if the request fails or is cancelled, so that consumers need not
@@ -122,7 +122,7 @@ impl Transactions {
     /// none, no attempt that has begun will commit.
     pub fn find_receipt(
         self: &Arc<Self>,
-        key: RequestKey,
+        key: IdempotencyKey,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Option<TransactionReceipt>, Error>> {
         Box::pin(async move {
@@ -139,7 +139,7 @@ impl Transactions {
     /// Begins a request's transaction, and returns its coordinator with the reply.
     async fn begin(
         &self,
-        key: Option<RequestKey>,
+        key: Option<IdempotencyKey>,
         participants: Vec<GroupId>,
         deadline: Instant,
     ) -> Result<(Target, Reply), Error> {

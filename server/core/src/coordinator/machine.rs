@@ -16,12 +16,14 @@ use super::name::GroupName;
 use super::pending::PendingOffsets;
 use super::resets::StoredResets;
 use super::transactions::{
-    Action, KEY_RUNS_MAX, RequestKey, TransactionCommand, TransactionResult, Transactions,
+    Action, IdempotencyKey, KEY_RUNS_MAX, TransactionCommand, TransactionResult, Transactions,
 };
 use crate::error::Error;
 use crate::history::rules::LARGE_CAPACITY_PREFIX;
+use crate::idempotency_archive::{
+    ArchiveCommand, ArchivedIdempotencyKey, IdempotencyArchive, Runs,
+};
 use crate::invariants::enforce;
-use crate::key_archive::{ArchiveCommand, ArchivedKey, KeyArchive, Runs};
 use parking_lot::RwLock;
 use raft::{Machine, Position};
 use serde::{Deserialize, Serialize};
@@ -83,7 +85,7 @@ struct CheckpointV5<'a> {
     archived_keys: usize,
 }
 
-impl ArchivedKey for RequestKey {
+impl ArchivedIdempotencyKey for IdempotencyKey {
     const RUNS_MAX: usize = KEY_RUNS_MAX;
 
     fn id(&self) -> u64 {
@@ -111,7 +113,7 @@ pub struct CoordinatorMachine {
     changes: watch::Sender<u64>,
     transactions: Arc<RwLock<Transactions>>,
     transaction_changes: watch::Sender<()>,
-    archive: Arc<KeyArchive<RequestKey>>,
+    archive: Arc<IdempotencyArchive<IdempotencyKey>>,
 }
 
 /// A read handle to the transactions of a [`CoordinatorMachine`]. Cheap to clone.
@@ -120,7 +122,7 @@ pub struct TransactionsReader {
     transactions: Arc<RwLock<Transactions>>,
     changes: watch::Receiver<()>,
     /// The idempotency keys that have left the transactions.
-    pub archive: Arc<KeyArchive<RequestKey>>,
+    pub archive: Arc<IdempotencyArchive<IdempotencyKey>>,
 }
 
 impl TransactionsReader {

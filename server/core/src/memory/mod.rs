@@ -17,7 +17,7 @@ pub use index_budget::IndexBudget;
 pub use reads::{ReadMemory, attach, memory_of};
 
 use crate::client_limits::MemoryPool;
-use crate::key_archive::IndexMemory;
+use crate::idempotency_archive::IndexMemory;
 use std::sync::Arc;
 use storage::MemoryPart;
 use thread_safe::ThreadSafe;

@@ -21,7 +21,8 @@ use super::Partition;
 use super::key_check::KeyCheck;
 use super::machine::Entry;
 use crate::producers::{
-    Claim, ClaimResult, GapWait, KeyClaim, ProducerChange, ProducerStateManager, SequenceRejection,
+    Claim, ClaimResult, GapWait, IdempotencyClaim, ProducerChange, ProducerStateManager,
+    SequenceRejection,
 };
 use crate::stages::{self, Stage, TimedProposal, enqueue};
 use protocol::batch::{RecordBatch, Sequenced};
@@ -215,13 +216,14 @@ impl Partition {
     /// Reserves an idempotency key, unless a request has it already. The receipt has no offset.
     pub async fn claim_key(
         &self,
-        key: KeyClaim,
+        key: IdempotencyClaim,
         producers: &Arc<ProducerStateManager>,
         deadline: Instant,
     ) -> Receipt {
         match self.await_claim(&key.as_batch(), producers, GapWait::Over, None, deadline).await {
             Ok((term, observer)) => {
-                let proposal = Proposal::command(storage::codec::encode(&Entry::ClaimKey(key)));
+                let proposal =
+                    Proposal::command(storage::codec::encode(&Entry::ClaimIdempotencyKey(key)));
                 let ordered = Some(Ordered { term, observer });
                 Receipt::Outcome(stages::propose(&self.group, proposal, ordered, deadline).await)
             }

@@ -31,9 +31,9 @@ use super::losses::{Adoption, Bridge};
 use super::state::PartitionState;
 use super::transactions::{OPEN_TRANSACTIONS_MAX, OpenTransaction, PartitionTransactions};
 use crate::compaction::Compact;
+use crate::idempotency_archive::{ArchiveCommand, ArchivedIdempotencyKey};
 use crate::invariants::enforce;
-use crate::key_archive::{ArchiveCommand, ArchivedKey};
-use crate::producers::{ArchivedBatch, KeyClaim, Table};
+use crate::producers::{ArchivedBatch, IdempotencyClaim, Table};
 use crate::queue::QueueCommand;
 use crate::tier::TierCommand;
 use checkpoint::Checkpoint;
@@ -68,7 +68,7 @@ pub(super) enum Entry {
     /// Changes the list of objects in the tier.
     Tier(TierCommand),
     /// Reserves an idempotency key.
-    ClaimKey(KeyClaim),
+    ClaimIdempotencyKey(IdempotencyClaim),
     /// Stands in for lost commands.
     Bridge(Bridge),
     /// Replaces the state after a discard.
@@ -77,7 +77,7 @@ pub(super) enum Entry {
     Archive(ArchiveCommand<ArchivedBatch>),
 }
 
-impl ArchivedKey for ArchivedBatch {
+impl ArchivedIdempotencyKey for ArchivedBatch {
     const RUNS_MAX: usize = 65_536;
 
     fn id(&self) -> u64 {
@@ -189,7 +189,7 @@ impl Machine for PartitionMachine {
                 return Ok(vec![self.state.tier.apply(command).into()]);
             }
             Entry::Archive(command) => self.state.producers.apply_archive(position, &command),
-            Entry::ClaimKey(claim) => {
+            Entry::ClaimIdempotencyKey(claim) => {
                 self.state.producers.applied(position, &claim.as_batch(), Offset::new(0));
             }
             Entry::Open(open) => {

@@ -1,4 +1,4 @@
-//! The batches that a partition remembers in its [archive](crate::key_archive).
+//! The batches that a partition remembers in its [archive](crate::idempotency_archive).
 
 use super::ProducerId;
 use super::stamp::records_of;

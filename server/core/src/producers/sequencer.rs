@@ -35,7 +35,7 @@ use super::table::{
     ProducerCheckpoint, ProducerMemoryUsage, ProducerSummary, SequenceVerdict, Table,
 };
 use super::{ArchivedBatch, ProducerId, SequenceRejection, Stamp};
-use crate::key_archive::{ArchiveCommand, KeyArchive, NotRecalled, RUN_KEYS};
+use crate::idempotency_archive::{ArchiveCommand, IdempotencyArchive, NotRecalled, RUN_KEYS};
 use parking_lot::{Mutex, MutexGuard};
 use protocol::batch::Sequenced;
 use raft::{Offset, Position, ProposalObserver, Term};
@@ -57,7 +57,7 @@ const OVERTAKEN_BATCH_TIMEOUT: Duration = Duration::from_secs(45);
 pub struct ProducerStateManager {
     inner: Mutex<Inner>,
     /// Locked after `inner`, if both are.
-    pub archive: KeyArchive<ArchivedBatch>,
+    pub archive: IdempotencyArchive<ArchivedBatch>,
 }
 
 #[derive(Default)]

@@ -31,13 +31,13 @@ impl Stamp {
 
 /// The reservation of a key for a request, before any of its records is appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyClaim {
+pub struct IdempotencyClaim {
     /// The one-shot producer of the key.
     pub producer_id: i64,
     pub stamp: Stamp,
 }
 
-impl KeyClaim {
+impl IdempotencyClaim {
     /// Returns the claim as a batch without records, so that it is ordered like the key's batch.
     pub fn as_batch(self) -> Sequenced {
         let Stamp { layout, fingerprint } = self.stamp;

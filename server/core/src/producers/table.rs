@@ -29,7 +29,7 @@
 //! - A key without records has a stamp.
 //! - A producer with an open transaction is never evicted.
 //! - An evicted producer counts as new. From feature level 8 on, the leader first moves its batches
-//!   to the [archive](crate::key_archive), where a retry finds them.
+//!   to the [archive](crate::idempotency_archive), where a retry finds them.
 
 mod archiving;
 mod invariants;

@@ -419,10 +419,10 @@ fn a_producer_with_an_open_transaction_is_not_evicted() {
 
 #[test]
 fn a_stamped_key_belongs_to_one_request_also_after_a_checkpoint() {
-    use crate::producers::KeyClaim;
+    use crate::producers::IdempotencyClaim;
     let producer_id = ProducerId::one_shot(b"k").get();
     let claim = |layout, fingerprint| {
-        KeyClaim { producer_id, stamp: Stamp { layout, fingerprint } }.as_batch()
+        IdempotencyClaim { producer_id, stamp: Stamp { layout, fingerprint } }.as_batch()
     };
     let record =
         |layout, fingerprint| Sequenced { last: fingerprint, ..claim(layout, fingerprint) };

@@ -26,7 +26,7 @@ use protocol::batch::Compression;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
-use server_broker::{Append, AtomicWrite, CommitOffsets, Idempotence, RequestKey};
+use server_broker::{Append, AtomicWrite, CommitOffsets, Idempotence, IdempotencyKey};
 use server_core::client_limits::block_if_large;
 use server_core::coordinator::{Committer, GroupName, MemberId};
 use server_core::error::{Error, ErrorKind};
@@ -198,7 +198,7 @@ fn parse<'a>(
     state: &'a HttpState,
     caller: &mut Caller<'_>,
     encoder: &mut Encoder<'_>,
-    (compression, key, conditions): (Compression, Option<RequestKey>, &mut Conditions),
+    (compression, key, conditions): (Compression, Option<IdempotencyKey>, &mut Conditions),
     body: &[u8],
 ) -> Result<(AtomicWrite<'a>, usize), Error> {
     let text = check_utf8(body)?;
@@ -316,12 +316,12 @@ fn idempotency_key(headers: &HeaderMap) -> Result<Option<Vec<u8>>, Error> {
 
 /// Hashes an idempotency key and its body. The hashes are stored, so every node and version must
 /// compute the same ones.
-fn request_key(user: &str, key: &[u8], body: &[u8]) -> RequestKey {
+fn request_key(user: &str, key: &[u8], body: &[u8]) -> IdempotencyKey {
     // The user's name is hashed first, so that the boundary between it and the key is unambiguous.
     let key = Sha256::new().chain_update(Sha256::digest(user)).chain_update(key).finalize();
     let key = *key.first_chunk().expect("a digest has 32 bytes");
     let fingerprint = *Sha256::digest(body).first_chunk().expect("a digest has 32 bytes");
-    RequestKey { key: u128::from_be_bytes(key), fingerprint: u64::from_be_bytes(fingerprint) }
+    IdempotencyKey { key: u128::from_be_bytes(key), fingerprint: u64::from_be_bytes(fingerprint) }
 }
 
 fn invalid(message: &str) -> Error {
@@ -334,7 +334,7 @@ mod tests {
 
     #[test]
     fn request_keys_are_stable_and_separate_users() {
-        let RequestKey { key, fingerprint } = request_key("alice", b"k", b"{}");
+        let IdempotencyKey { key, fingerprint } = request_key("alice", b"k", b"{}");
         assert_eq!(
             (key, fingerprint),
             (0xabdd_04ca_e093_d12d_8f40_006f_c542_71a4, 0x4413_6fa3_55b3_678a)

@@ -11,7 +11,7 @@ use crate::codec::media::MediaType;
 use crate::extract::body::ReceivedBody;
 use crate::state::HttpState;
 use axum::http::request::Parts;
-use server_broker::{Append, AppendOptions, AppendResult, KeyedRequest};
+use server_broker::{Append, AppendOptions, AppendResult, IdempotentRequest};
 use server_core::client_limits::MemoryReservation;
 use server_core::error::{Error, ErrorKind};
 
@@ -102,7 +102,7 @@ impl Submission<'_> {
         &self,
         format: F,
         append: &Append<'_>,
-        request: KeyedRequest,
+        request: IdempotentRequest,
     ) -> Result<Submitted<F::Summary>, Error> {
         let refusal = match self.attempt(format, append.attempt_of(request.clone())).await {
             Ok(sent) => match sent.0.common_error() {

@@ -2,7 +2,7 @@
 //! needs a feature level.
 
 use crate::coordinator::transactions::fixtures::{Log, id};
-use crate::coordinator::transactions::{Action, CommitRequest, Reply, RequestKey};
+use crate::coordinator::transactions::{Action, CommitRequest, IdempotencyKey, Reply};
 use crate::error::ErrorKind;
 use crate::transaction::TransactionalId;
 use protocol::api::AppendedBatch;
@@ -25,8 +25,8 @@ fn add(log: &mut Log, number: usize, participants: Range<u64>) -> Result<(), Err
     log.run(Action::Add { id, producer, participants }).map(drop)
 }
 
-fn key(key: u128) -> RequestKey {
-    RequestKey { key, fingerprint: 0 }
+fn key(key: u128) -> IdempotencyKey {
+    IdempotencyKey { key, fingerprint: 0 }
 }
 
 /// Commits a request with one batch, whose topic name has `topic_bytes` bytes.

@@ -13,7 +13,7 @@ use super::producer::Transaction;
 use super::receipts::RECEIPTS_BYTES_MAX;
 use crate::coordinator::apply_limits::STATE_BYTES_MAX;
 use crate::error::{Error, ErrorKind};
-use crate::key_archive::RUN_BYTES;
+use crate::idempotency_archive::RUN_BYTES;
 use crate::transaction::TransactionalId;
 use raft::GroupId;
 use std::collections::BTreeSet;

@@ -1,7 +1,7 @@
 //! The replicated commands of transactions, and their results.
 
 use crate::error::Error;
-use crate::key_archive::ArchiveCommand;
+use crate::idempotency_archive::ArchiveCommand;
 use crate::transaction::{ProducerEpoch, Protocol, TransactionalId};
 use protocol::api::AppendedBatch;
 use protocol::batch::Decision;
@@ -77,7 +77,7 @@ pub enum Action {
     /// Commits the transaction of an HTTP request.
     CommitRequest(CommitRequest),
     /// Changes the archive of idempotency keys. Requires feature level 8.
-    Archive(ArchiveCommand<RequestKey>),
+    Archive(ArchiveCommand<IdempotencyKey>),
 }
 
 /// The reason why a transaction was aborted.
@@ -95,7 +95,7 @@ pub enum AbortCause {
 
 /// The identity of an HTTP request that has an `Idempotency-Key`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RequestKey {
+pub struct IdempotencyKey {
     /// The hash of the principal and the key.
     pub key: u128,
     /// The hash of the body, which detects a key that is used for another request.
@@ -110,7 +110,7 @@ pub struct BeginRequest {
     /// A random number that identifies this attempt if the command is repeated.
     pub attempt: u64,
     /// The identity of the request across attempts.
-    pub key: Option<RequestKey>,
+    pub key: Option<IdempotencyKey>,
     /// How long the transaction may stay open.
     pub timeout_ms: u32,
     /// All participants of the transaction.
@@ -123,7 +123,7 @@ pub struct CommitRequest {
     /// The transaction to commit.
     pub lease: Lease,
     /// The identity of the request across attempts.
-    pub key: Option<RequestKey>,
+    pub key: Option<IdempotencyKey>,
     /// The batches to report to a retry of the request.
     pub batches: Vec<AppendedBatch>,
 }

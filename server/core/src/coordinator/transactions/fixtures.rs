@@ -73,7 +73,7 @@ impl Log {
     pub(super) fn begin(
         &mut self,
         attempt: u64,
-        key: Option<RequestKey>,
+        key: Option<IdempotencyKey>,
     ) -> Result<Reply, ErrorKind> {
         let participants = vec![PARTITION];
         self.run(Action::BeginRequest(BeginRequest {
@@ -85,7 +85,7 @@ impl Log {
         }))
     }
 
-    pub(super) fn lease(&mut self, attempt: u64, key: Option<RequestKey>) -> Lease {
+    pub(super) fn lease(&mut self, attempt: u64, key: Option<IdempotencyKey>) -> Lease {
         let Ok(Reply::Leased(lease)) = self.begin(attempt, key) else { panic!("not a lease") };
         lease
     }
@@ -93,7 +93,7 @@ impl Log {
     pub(super) fn commit(
         &mut self,
         lease: &Lease,
-        key: Option<RequestKey>,
+        key: Option<IdempotencyKey>,
     ) -> Result<Reply, ErrorKind> {
         self.run(Action::CommitRequest(CommitRequest {
             lease: lease.clone(),

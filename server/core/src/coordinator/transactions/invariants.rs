@@ -101,7 +101,7 @@ mod tests {
     use super::*;
     use crate::coordinator::transactions::fixtures::{Log, PARTITION, batches, id};
     use crate::coordinator::transactions::{
-        AbortCause, Action, BeginRequest, CommitRequest, Ending, Lease, Reply, RequestKey,
+        AbortCause, Action, BeginRequest, CommitRequest, Ending, IdempotencyKey, Lease, Reply,
         Transaction,
     };
     use crate::invariants::testing::assert_detects;
@@ -110,7 +110,7 @@ mod tests {
     use protocol::batch::Decision;
     use std::collections::BTreeMap;
 
-    const KEY: RequestKey = RequestKey { key: 7, fingerprint: 0 };
+    const KEY: IdempotencyKey = IdempotencyKey { key: 7, fingerprint: 0 };
 
     /// Returns a state with an open request, and with an id whose commit markers are being written.
     fn valid() -> Transactions {
@@ -167,7 +167,7 @@ mod tests {
     struct Clients {
         epochs: Vec<ProducerEpoch>,
         serials: Vec<u64>,
-        leases: Vec<(Lease, Option<RequestKey>)>,
+        leases: Vec<(Lease, Option<IdempotencyKey>)>,
     }
 
     fn recent<T: Clone>(values: &[T], age: usize) -> T {
@@ -215,8 +215,8 @@ mod tests {
     }
 
     /// Returns the key of an attempt. Several attempts share each key.
-    fn key_of(attempt: u64) -> Option<RequestKey> {
-        (attempt > 0).then(|| RequestKey { key: (attempt % 3).into(), fingerprint: 0 })
+    fn key_of(attempt: u64) -> Option<IdempotencyKey> {
+        (attempt > 0).then(|| IdempotencyKey { key: (attempt % 3).into(), fingerprint: 0 })
     }
 
     proptest! {

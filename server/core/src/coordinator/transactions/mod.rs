@@ -37,16 +37,16 @@ mod requests;
 pub use apply_limits::{PARTICIPANTS_MAX, REQUEST_KEYS_MAX, REQUESTS_MAX};
 pub use capacity::{KEY_RUNS_MAX, MEMORY_BYTES_MAX};
 pub use command::{
-    AbortCause, Action, BeginRequest, CommitRequest, Lease, Reply, RequestKey, TransactionCommand,
-    TransactionResult,
+    AbortCause, Action, BeginRequest, CommitRequest, IdempotencyKey, Lease, Reply,
+    TransactionCommand, TransactionResult,
 };
 pub use producer::fenced;
 pub use producer::{Ending, Producer, Transaction};
 pub use receipts::key_reused;
 
 use crate::error::{Error, ErrorKind};
+use crate::idempotency_archive::ArchiveCommand;
 use crate::invariants::enforce;
-use crate::key_archive::ArchiveCommand;
 use crate::transaction::{ProducerEpoch, Protocol, TransactionKey, TransactionalId};
 use index::Index;
 use protocol::batch::Decision;
@@ -113,7 +113,7 @@ impl Transactions {
     }
 
     /// Returns the keys that should be archived now, if any.
-    pub fn due_run(&self) -> Vec<RequestKey> {
+    pub fn due_run(&self) -> Vec<IdempotencyKey> {
         self.receipts.due_run()
     }
 

@@ -7,7 +7,7 @@
 //! The decision is final. A rejected transition changes nothing.
 
 use super::apply_limits::EPOCH_MAX;
-use super::command::{AbortCause, RequestKey};
+use super::command::{AbortCause, IdempotencyKey};
 use crate::error::{Error, ErrorKind};
 use crate::transaction::{ProducerEpoch, Protocol, TransactionKey, TransactionalId};
 use protocol::api::TransactionState;
@@ -46,7 +46,7 @@ pub struct Transaction {
     /// The outcome, once it is decided.
     pub ending: Option<Ending>,
     /// The attempt and the key of the HTTP request that runs the transaction.
-    pub(super) request: Option<(u64, Option<RequestKey>)>,
+    pub(super) request: Option<(u64, Option<IdempotencyKey>)>,
 }
 
 /// The outcome of a transaction.

@@ -1,10 +1,10 @@
 //! The most recent committed HTTP requests that had an `Idempotency-Key`.
 
 use super::apply_limits::{BATCH_BYTES, BATCHES_BYTES_MAX, REQUEST_KEYS_MAX};
-use super::command::RequestKey;
+use super::command::IdempotencyKey;
 use crate::error::{Error, ErrorKind};
+use crate::idempotency_archive::{HEADROOM_KEYS, RUN_KEYS};
 use crate::invariants::{CheckResult, Violation, ensure};
-use crate::key_archive::{HEADROOM_KEYS, RUN_KEYS};
 use protocol::api::AppendedBatch;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -38,7 +38,7 @@ pub(super) struct Receipt {
 impl Receipts {
     /// Returns the receipt of a committed request, or an error if the key belongs to another
     /// request.
-    pub(super) fn get(&self, key: RequestKey) -> Result<Option<&Receipt>, Error> {
+    pub(super) fn get(&self, key: IdempotencyKey) -> Result<Option<&Receipt>, Error> {
         match self.by_key.get(&key.key) {
             Some(receipt) if receipt.fingerprint != key.fingerprint => Err(key_reused()),
             receipt => Ok(receipt),
@@ -46,7 +46,7 @@ impl Receipts {
     }
 
     /// Adds a key that is not present.
-    pub(super) fn insert(&mut self, key: RequestKey, batches: Vec<AppendedBatch>) {
+    pub(super) fn insert(&mut self, key: IdempotencyKey, batches: Vec<AppendedBatch>) {
         self.batches_bytes += bytes_of(&batches);
         self.by_key
             .insert(key.key, Receipt { fingerprint: key.fingerprint, batches: Some(batches) });
@@ -68,18 +68,18 @@ impl Receipts {
     }
 
     /// Returns the oldest keys that are not archived, or nothing if there is enough headroom.
-    pub(super) fn due_run(&self) -> Vec<RequestKey> {
+    pub(super) fn due_run(&self) -> Vec<IdempotencyKey> {
         if self.headroom() >= HEADROOM_KEYS {
             return Vec::new();
         }
         let keys = self.order.iter().skip(self.archived).take(RUN_KEYS);
         let with_fingerprint =
-            |&key| Some(RequestKey { key, fingerprint: self.by_key.get(&key)?.fingerprint });
+            |&key| Some(IdempotencyKey { key, fingerprint: self.by_key.get(&key)?.fingerprint });
         keys.filter_map(with_fingerprint).collect()
     }
 
     /// Records that a result of [`Self::due_run`] is in the archive.
-    pub(super) fn mark_archived(&mut self, run: &[RequestKey]) {
+    pub(super) fn mark_archived(&mut self, run: &[IdempotencyKey]) {
         for key in run {
             self.archived += usize::from(self.order.get(self.archived) == Some(&key.key));
         }

@@ -7,7 +7,7 @@
 
 use super::apply_limits::REQUESTS_MAX;
 use super::command::{
-    AbortCause, BeginRequest, CommitRequest, Lease, Reply, RequestKey, TransactionResult,
+    AbortCause, BeginRequest, CommitRequest, IdempotencyKey, Lease, Reply, TransactionResult,
 };
 use super::producer::{Ending, Transaction};
 use super::receipts::key_reused;
@@ -19,7 +19,7 @@ use crate::transaction::TransactionalId;
 struct OpenAttempt {
     lease: Lease,
     attempt: u64,
-    key: Option<RequestKey>,
+    key: Option<IdempotencyKey>,
 }
 
 impl Transactions {
@@ -131,7 +131,11 @@ impl Transactions {
     }
 
     /// Replies to the commit of a transaction that is no longer open.
-    fn reply_to_late_commit(&self, lease: &Lease, key: Option<RequestKey>) -> TransactionResult {
+    fn reply_to_late_commit(
+        &self,
+        lease: &Lease,
+        key: Option<IdempotencyKey>,
+    ) -> TransactionResult {
         let last_end = self.get(&lease.id)?.last_end;
         let ending = last_end.filter(|end| end.serial == Some(lease.serial)).map(|end| end.ending);
         if ending == Some(Ending::Committed) {
@@ -154,7 +158,7 @@ impl Transactions {
 
     /// Returns the reply to a request that has committed, or `None` if there is no receipt for its
     /// key.
-    fn reply_from_receipt(&self, key: Option<RequestKey>) -> Result<Option<Reply>, Error> {
+    fn reply_from_receipt(&self, key: Option<IdempotencyKey>) -> Result<Option<Reply>, Error> {
         let Some(key) = key else { return Ok(None) };
         let Some(receipt) = self.receipts.get(key)? else { return Ok(None) };
         // The records become visible with their markers, so the retry needs to know whether to wait
@@ -167,7 +171,7 @@ impl Transactions {
     }
 }
 
-fn is_commit_of(transaction: &Transaction, key: RequestKey) -> bool {
+fn is_commit_of(transaction: &Transaction, key: IdempotencyKey) -> bool {
     let own_key = transaction.request.and_then(|(_attempt, key)| key);
     transaction.ending == Some(Ending::Committed) && own_key == Some(key)
 }

@@ -131,10 +131,10 @@ fn too_many_participants_are_rejected_as_a_whole() {
 #[test]
 fn of_two_attempts_with_one_key_only_one_commits() {
     let mut log = Log::default();
-    let key = Some(RequestKey { key: 7, fingerprint: 1 });
+    let key = Some(IdempotencyKey { key: 7, fingerprint: 1 });
     let first = log.lease(1, key);
     assert_eq!(log.lease(1, key), first, "a repeated command gets the same lease");
-    let other_body = Some(RequestKey { key: 7, fingerprint: 2 });
+    let other_body = Some(IdempotencyKey { key: 7, fingerprint: 2 });
     assert_eq!(log.begin(2, other_body), Err(ErrorKind::KeyReused));
     let second = log.lease(2, key);
     assert_eq!(log.commit(&first, key), Err(ErrorKind::TransactionAborted));
@@ -147,7 +147,8 @@ fn of_two_attempts_with_one_key_only_one_commits() {
 #[test]
 fn leases_and_keys_are_bounded() {
     let mut log = Log::default();
-    let key = |number: usize| Some(RequestKey { key: number.try_into().unwrap(), fingerprint: 0 });
+    let key =
+        |number: usize| Some(IdempotencyKey { key: number.try_into().unwrap(), fingerprint: 0 });
     for number in 0..=REQUEST_KEYS_MAX {
         let lease = log.lease(0, key(number));
         log.commit(&lease, key(number)).unwrap();

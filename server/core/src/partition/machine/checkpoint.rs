@@ -5,7 +5,7 @@
 //! cluster can read the checkpoint, also after a rollback.
 
 use crate::compaction::Compactions;
-use crate::key_archive::Runs;
+use crate::idempotency_archive::Runs;
 use crate::partition::copied::CopiedTransactions;
 use crate::partition::losses::AcceptedLosses;
 use crate::partition::transactions::TransactionsCheckpoint;

@@ -68,7 +68,7 @@ impl Survey {
                 Entry::Compact(_)
                 | Entry::Queue(_)
                 | Entry::Tier(_)
-                | Entry::ClaimKey(_)
+                | Entry::ClaimIdempotencyKey(_)
                 | Entry::Archive(_)
                 | Entry::Adopt(_) => {}
             },

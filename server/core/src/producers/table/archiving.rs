@@ -1,12 +1,12 @@
-//! Tracks which entries of the table are in the [archive](crate::key_archive), so that the leader
+//! Tracks which entries of the table are in the [archive](crate::idempotency_archive), so that the leader
 //! can keep the others from being evicted.
 //!
 //! Invariant: in each eviction order, the archived entries come first. An entry that is written
 //! again moves to the end, and is no longer archived.
 
 use super::{OneShotBatch, ProducerStateEntry, SequenceVerdict, Table};
+use crate::idempotency_archive::{HEADROOM_KEYS, RUN_KEYS};
 use crate::invariants::{CheckResult, ensure};
-use crate::key_archive::{HEADROOM_KEYS, RUN_KEYS};
 use crate::producers::apply_limits::RETAINED_BATCHES;
 use crate::producers::archived::ArchivedBatch;
 use crate::producers::{ProducerId, Stamp};

@@ -13,14 +13,14 @@ use raft::{Acks, Outcome};
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
 use server_core::partition::{Freshness, KeyCheck, Receipt};
-use server_core::producers::{KeyClaim, ProducerStateManager, SequenceRejection, Stamp};
+use server_core::producers::{IdempotencyClaim, ProducerStateManager, SequenceRejection, Stamp};
 use std::io;
 use std::sync::Arc;
 use tokio::time::Instant;
 
 /// Appends a one-shot batch. It needs a permit, because a partition forgets a key in time.
 #[derive(Debug, Clone)]
-pub(crate) struct AppendKeyed {
+pub(crate) struct AppendIdempotent {
     pub(crate) append: AppendBatch,
     /// The id under which an unstamped attempt was stored.
     pub(in crate::replicas) bare_id: i64,
@@ -28,30 +28,30 @@ pub(crate) struct AppendKeyed {
 
 /// Reserves a key in its home.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct ClaimKey {
-    pub(super) claim: KeyClaim,
+pub(crate) struct ClaimIdempotencyKey {
+    pub(super) claim: IdempotencyClaim,
     /// The id of an unstamped attempt that would have had another layout.
     pub(super) unless_known: Option<i64>,
 }
 
 /// Asks a key's home which request has used the key.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct FindKey {
+pub(crate) struct FindIdempotencyKey {
     pub(super) id: i64,
     pub(super) bare_id: i64,
 }
 
 /// The earlier use of a key.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) enum KeyUse {
+pub(crate) enum IdempotencyKeyUse {
     None,
     Unstamped,
     Stamped(Stamp),
 }
 
-plain_messages!(ClaimKey, FindKey, KeyUse, (Produced, bool));
+plain_messages!(ClaimIdempotencyKey, FindIdempotencyKey, IdempotencyKeyUse, (Produced, bool));
 
-impl Call for AppendKeyed {
+impl Call for AppendIdempotent {
     /// The result, and whether the stored batch is unstamped.
     type Reply = (Produced, bool);
     const KIND: u8 = 201;
@@ -66,7 +66,7 @@ impl Call for AppendKeyed {
     }
 }
 
-impl Appending for AppendKeyed {
+impl Appending for AppendIdempotent {
     const CONDITIONAL_KIND: u8 = 127;
 
     fn parts(&mut self) -> (&RecordBatch, &mut Option<Arc<KeyCheck>>) {
@@ -74,7 +74,7 @@ impl Appending for AppendKeyed {
     }
 }
 
-impl Message for AppendKeyed {
+impl Message for AppendIdempotent {
     type Control = (<AppendBatch as Message>::Control, i64);
 
     fn into_parts(self) -> (Self::Control, Vec<RecordBatch>) {
@@ -87,7 +87,7 @@ impl Message for AppendKeyed {
     }
 }
 
-impl Call for ClaimKey {
+impl Call for ClaimIdempotencyKey {
     type Reply = ();
     const KIND: u8 = 202;
 
@@ -102,7 +102,7 @@ impl Call for ClaimKey {
     }
 }
 
-declare_call!(FindKey => KeyUse, 203, Safe);
+declare_call!(FindIdempotencyKey => IdempotencyKeyUse, 203, Safe);
 
 impl Replicas {
     /// Returns the producers of a partition once this node leads it, and so knows all its keys.
@@ -121,11 +121,11 @@ impl Replicas {
     }
 }
 
-impl Serve<AppendKeyed> for Replicas {
+impl Serve<AppendIdempotent> for Replicas {
     async fn serve(
         &self,
         target: &Target,
-        AppendKeyed { mut append, bare_id }: AppendKeyed,
+        AppendIdempotent { mut append, bare_id }: AppendIdempotent,
         deadline: Instant,
     ) -> Result<(Produced, bool), NotServed> {
         let is_unstamped = self.led_producers(target, deadline).await?.knows(bare_id);
@@ -154,11 +154,11 @@ impl Serve<AppendKeyed> for Replicas {
     }
 }
 
-impl Serve<ClaimKey> for Replicas {
+impl Serve<ClaimIdempotencyKey> for Replicas {
     async fn serve(
         &self,
         target: &Target,
-        ClaimKey { claim, unless_known }: ClaimKey,
+        ClaimIdempotencyKey { claim, unless_known }: ClaimIdempotencyKey,
         deadline: Instant,
     ) -> Result<(), NotServed> {
         let producers = self.led_producers(target, deadline).await?;
@@ -184,21 +184,21 @@ impl Serve<ClaimKey> for Replicas {
     }
 }
 
-impl Serve<FindKey> for Replicas {
+impl Serve<FindIdempotencyKey> for Replicas {
     async fn serve(
         &self,
         target: &Target,
-        FindKey { id, bare_id }: FindKey,
+        FindIdempotencyKey { id, bare_id }: FindIdempotencyKey,
         deadline: Instant,
-    ) -> Result<KeyUse, NotServed> {
+    ) -> Result<IdempotencyKeyUse, NotServed> {
         self.serve(target, GetTail { freshness: Freshness::Linearizable }, deadline).await?;
         let producers = self.led_producers(target, deadline).await?;
-        let batch = KeyClaim { producer_id: id, stamp: Stamp::default() }.as_batch();
+        let batch = IdempotencyClaim { producer_id: id, stamp: Stamp::default() }.as_batch();
         let _recalled = self.prepare_archive(target, &producers, &batch, deadline).await?;
         Ok(match producers.stamp_of(&batch).map_err(Error::from)? {
-            Some(stamp) => KeyUse::Stamped(stamp),
-            None if producers.knows(bare_id) => KeyUse::Unstamped,
-            None => KeyUse::None,
+            Some(stamp) => IdempotencyKeyUse::Stamped(stamp),
+            None if producers.knows(bare_id) => IdempotencyKeyUse::Unstamped,
+            None => IdempotencyKeyUse::None,
         })
     }
 }

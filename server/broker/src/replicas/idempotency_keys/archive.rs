@@ -1,10 +1,10 @@
-//! The leader's use of a partition's [archive](server_core::key_archive).
+//! The leader's use of a partition's [archive](server_core::idempotency_archive).
 
 use crate::replicas::Replicas;
 use crate::routing::{NotServed, Target};
 use protocol::batch::Sequenced;
 use raft::Offset;
-use server_core::key_archive::{ArchiveContext, Recalled};
+use server_core::idempotency_archive::{ArchiveContext, Recalled};
 use server_core::producers::{ArchiveWork, ArchivedBatch, ProducerStateManager};
 use tokio::time::Instant;
 

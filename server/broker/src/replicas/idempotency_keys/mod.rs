@@ -10,30 +10,30 @@
 //! | all go to the home | their batch carries the stamp there |
 //! | go to other partitions | a claim carries the stamp to the home, and then the batches are sent |
 //!
-//! An attempt that the home refuses [looks up](KeyedRequest::resume) the stamp, and starts again if
+//! An attempt that the home refuses [looks up](IdempotentRequest::resume) the stamp, and starts again if
 //! only the partition count differs.
 
 mod archive;
 mod calls;
 mod unstamped;
 
-pub(crate) use calls::{AppendKeyed, ClaimKey, FindKey};
+pub(crate) use calls::{AppendIdempotent, ClaimIdempotencyKey, FindIdempotencyKey};
 
 use super::{Conditional, Idempotence, Produced, Replicas};
 use crate::routing::Target;
-use calls::KeyUse;
+use calls::IdempotencyKeyUse;
 use protocol::partitioner::{Murmur2, Partitioner};
 use protocol::{PartitionId, TopicName};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Image, Topic};
-use server_core::producers::{KeyClaim, ProducerId, Stamp};
+use server_core::producers::{IdempotencyClaim, ProducerId, Stamp};
 use server_core::record_keys::KeyCondition;
 use storage::planted;
 use tokio::time::Instant;
 
 /// One user's request with an idempotency key.
 #[derive(Debug, Clone)]
-pub struct KeyedRequest {
+pub struct IdempotentRequest {
     pub(super) key: Vec<u8>,
     id: ProducerId,
     fingerprint: i32,
@@ -54,24 +54,26 @@ enum Relation {
     Retry(Option<u32>),
 }
 
-fn relate(attempt: Stamp, earlier: KeyUse, homes: u32) -> Relation {
+fn relate(attempt: Stamp, earlier: IdempotencyKeyUse, homes: u32) -> Relation {
     let layout_of = |stamp: Stamp| {
         u32::try_from(stamp.layout).ok().filter(|_| stamp.layout != Stamp::FIXED_PARTITION)
     };
     match earlier {
-        KeyUse::Stamped(first) if first.fingerprint == attempt.fingerprint => {
+        IdempotencyKeyUse::Stamped(first) if first.fingerprint == attempt.fingerprint => {
             Relation::Retry(layout_of(first))
         }
         // Assume that an unstamped attempt used `homes` partitions, which was the topic's count
         // when stamps were introduced.
-        KeyUse::Unstamped if layout_of(attempt).is_some_and(|count| count != homes) => {
+        IdempotencyKeyUse::Unstamped if layout_of(attempt).is_some_and(|count| count != homes) => {
             Relation::Retry(Some(homes))
         }
-        KeyUse::None | KeyUse::Stamped(_) | KeyUse::Unstamped => Relation::Unrelated,
+        IdempotencyKeyUse::None | IdempotencyKeyUse::Stamped(_) | IdempotencyKeyUse::Unstamped => {
+            Relation::Unrelated
+        }
     }
 }
 
-impl KeyedRequest {
+impl IdempotentRequest {
     /// Returns `None` if `partition` does not exist.
     pub(super) fn new(
         image: &Image,
@@ -119,9 +121,9 @@ impl KeyedRequest {
     }
 
     /// Returns the call that reserves the key in its home.
-    pub(super) fn claim_call(&self) -> ClaimKey {
-        ClaimKey {
-            claim: KeyClaim { producer_id: self.id.get(), stamp: self.stamp() },
+    pub(super) fn claim_call(&self) -> ClaimIdempotencyKey {
+        ClaimIdempotencyKey {
+            claim: IdempotencyClaim { producer_id: self.id.get(), stamp: self.stamp() },
             unless_known: (self.layout != Some(self.homes)).then(|| self.bare_id()),
         }
     }
@@ -139,7 +141,7 @@ impl KeyedRequest {
         replicas: &Replicas,
         deadline: Instant,
     ) -> Result<Option<Self>, Error> {
-        let call = FindKey { id: self.id.get(), bare_id: self.bare_id() };
+        let call = FindIdempotencyKey { id: self.id.get(), bare_id: self.bare_id() };
         let earlier = Box::pin(replicas.router.route(replicas, &self.home, call, deadline)).await?;
         let Relation::Retry(layout) = relate(self.stamp(), earlier, self.homes) else {
             return Ok(None);
@@ -154,10 +156,10 @@ impl KeyedRequest {
 
 impl Replicas {
     /// Sends a one-shot batch to its leader.
-    pub(super) async fn append_keyed(
+    pub(super) async fn append_idempotent(
         &self,
         target: &Target,
-        call: AppendKeyed,
+        call: AppendIdempotent,
         conditions: Vec<KeyCondition>,
         deadline: Instant,
     ) -> Result<Produced, Error> {
@@ -182,16 +184,17 @@ mod tests {
     #[test]
     fn a_retry_has_the_same_content_and_takes_the_first_layout() {
         const FIXED: i16 = Stamp::FIXED_PARTITION;
-        let stamped = |layout, fingerprint| KeyUse::Stamped(Stamp { layout, fingerprint });
+        let stamped =
+            |layout, fingerprint| IdempotencyKeyUse::Stamped(Stamp { layout, fingerprint });
         for (layout, earlier, expected) in [
-            (5, KeyUse::None, Relation::Unrelated),
+            (5, IdempotencyKeyUse::None, Relation::Unrelated),
             (5, stamped(5, 7), Relation::Retry(Some(5))),
             (5, stamped(3, 7), Relation::Retry(Some(3))),
             (5, stamped(5, 8), Relation::Unrelated),
             (FIXED, stamped(FIXED, 7), Relation::Retry(None)),
-            (5, KeyUse::Unstamped, Relation::Retry(Some(2))),
-            (2, KeyUse::Unstamped, Relation::Unrelated),
-            (FIXED, KeyUse::Unstamped, Relation::Unrelated),
+            (5, IdempotencyKeyUse::Unstamped, Relation::Retry(Some(2))),
+            (2, IdempotencyKeyUse::Unstamped, Relation::Unrelated),
+            (FIXED, IdempotencyKeyUse::Unstamped, Relation::Unrelated),
         ] {
             assert_eq!(
                 relate(Stamp { layout, fingerprint: 7 }, earlier, 2),

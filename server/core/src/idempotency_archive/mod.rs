@@ -41,11 +41,11 @@ pub const RUN_KEYS: usize = 2048;
 pub const HEADROOM_KEYS: usize = 2 * RUN_KEYS;
 /// The maximum size of a run in a checkpoint.
 pub const RUN_BYTES: usize = 18;
-/// The timeout of each proposal of [`KeyArchive::maintain`].
+/// The timeout of each proposal of [`IdempotencyArchive::maintain`].
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The identity of a committed request.
-pub trait ArchivedKey: Copy + Send + Sync + 'static {
+pub trait ArchivedIdempotencyKey: Copy + Send + Sync + 'static {
     /// The maximum number of runs, which bounds the size of a checkpoint.
     const RUNS_MAX: usize;
 
@@ -68,7 +68,7 @@ pub struct ArchiveContext<'a> {
 
 /// The archive of one replica.
 #[derive(Debug)]
-pub struct KeyArchive<K> {
+pub struct IdempotencyArchive<K> {
     state: Mutex<State<K>>,
     /// Held while runs are read, so that one run at a time is in memory.
     reading: tokio::sync::Mutex<()>,
@@ -94,7 +94,7 @@ struct Lookup<K> {
     keys: Vec<K>,
 }
 
-/// Lets [`KeyArchive::find`] answer for one id without reading the log, until it is dropped.
+/// Lets [`IdempotencyArchive::find`] answer for one id without reading the log, until it is dropped.
 #[derive(Debug)]
 pub struct Recalled<K> {
     _lookup: Option<Arc<Lookup<K>>>,
@@ -110,7 +110,7 @@ impl From<NotRecalled> for Error {
     }
 }
 
-impl<K> Default for KeyArchive<K> {
+impl<K> Default for IdempotencyArchive<K> {
     fn default() -> Self {
         let state = Mutex::new(State::new(Runs::default()));
         Self { state, reading: tokio::sync::Mutex::new(()), writing: tokio::sync::Mutex::new(()) }
@@ -147,7 +147,7 @@ impl<K> State<K> {
     }
 }
 
-impl<K: ArchivedKey> KeyArchive<K> {
+impl<K: ArchivedIdempotencyKey> IdempotencyArchive<K> {
     /// Applies the command of the entry at log index `entry`. The table may treat the keys as
     /// archived only afterwards.
     pub fn apply(&self, entry: u64, command: &ArchiveCommand<K>) {
@@ -344,7 +344,7 @@ impl<K: ArchivedKey> KeyArchive<K> {
     }
 }
 
-async fn propose<K: ArchivedKey>(
+async fn propose<K: ArchivedIdempotencyKey>(
     group: &Group,
     command: ArchiveCommand<K>,
     deadline: Instant,
