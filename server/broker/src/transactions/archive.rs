@@ -1,4 +1,5 @@
-//! The leader's use of a coordinator's [archive](server_core::idempotency_archive) of idempotency keys.
+//! The leader's use of a coordinator's [archive](server_core::idempotency_archive) of idempotency
+//! keys.
 //!
 //! A request is looked up after its transaction has begun. By then, an earlier attempt that has
 //! committed is in the state or in the archive, and no other attempt can commit.

@@ -94,7 +94,8 @@ struct Lookup<K> {
     keys: Vec<K>,
 }
 
-/// Lets [`IdempotencyArchive::find`] answer for one id without reading the log, until it is dropped.
+/// Lets [`IdempotencyArchive::find`] answer for one id without reading the log, until it is
+/// dropped.
 #[derive(Debug)]
 pub struct Recalled<K> {
     _lookup: Option<Arc<Lookup<K>>>,

@@ -10,8 +10,8 @@
 //! | all go to the home | their batch carries the stamp there |
 //! | go to other partitions | a claim carries the stamp to the home, and then the batches are sent |
 //!
-//! An attempt that the home refuses [looks up](IdempotentRequest::resume) the stamp, and starts again if
-//! only the partition count differs.
+//! An attempt that the home refuses [looks up](IdempotentRequest::resume) the stamp, and starts
+//! again if only the partition count differs.
 
 mod archive;
 mod calls;

@@ -1,5 +1,5 @@
-//! Tracks which entries of the table are in the [archive](crate::idempotency_archive), so that the leader
-//! can keep the others from being evicted.
+//! Tracks which entries of the table are in the [archive](crate::idempotency_archive), so that the
+//! leader can keep the others from being evicted.
 //!
 //! Invariant: in each eviction order, the archived entries come first. An entry that is written
 //! again moves to the end, and is no longer archived.
