@@ -76,16 +76,14 @@ enum Sink {
 impl Write for Sink {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
-            Self::Stdout(stdout) => stdout.write(bytes),
+            // `Stdout::write` reports success if the descriptor is not open for writing.
+            Self::Stdout(stdout) => Ok(rustix::io::write(&*stdout, bytes)?),
             Self::Memory(memory) => memory.write(bytes),
         }
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        match self {
-            Self::Stdout(stdout) => stdout.flush(),
-            Self::Memory(_) => Ok(()),
-        }
+        Ok(())
     }
 }
 

@@ -1,6 +1,6 @@
 //! `ottla topic alter`.
 
-use super::setting::Setting;
+use super::setting::{self, Setting};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -52,7 +52,7 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let AlterArgs { name, set, delete, replication_factor, wait, guard } = args;
     let mut changes: BTreeMap<String, Option<String>> =
-        set.into_iter().map(|setting| (setting.name, Some(setting.value))).collect();
+        setting::by_name(set)?.into_iter().map(|(name, value)| (name, Some(value))).collect();
     for setting in delete {
         if changes.insert(setting.clone(), None).is_some() {
             let message = format!("{setting} is both set and deleted");

@@ -1,6 +1,6 @@
 //! `ottla topic create`.
 
-use super::setting::Setting;
+use super::setting::{self, Setting};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -9,7 +9,6 @@ use protocol::TopicName;
 use protocol::api::{TopicSummary, TopicView};
 use serde::Serialize;
 use server_core::metadata::settings::is_satisfied;
-use std::collections::BTreeMap;
 
 /// Flags of `ottla topic create`.
 #[derive(Debug, clap::Args)]
@@ -50,8 +49,7 @@ pub(super) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let CreateArgs { name, partitions, replication_factor, set, if_not_exists } = args;
-    let config: BTreeMap<String, String> =
-        set.into_iter().map(|setting| (setting.name, setting.value)).collect();
+    let config = setting::by_name(set)?;
     // Options that were omitted do not count as differences from an existing topic.
     let request = NewTopic { partitions, replication_factor, config };
     let created = match output
@@ -129,6 +127,7 @@ fn compare_existing(topic: &TopicView, request: &NewTopic) -> CreateTopicOutcome
 mod tests {
     use super::*;
     use protocol::api::{PartitionView, SettingView};
+    use std::collections::BTreeMap;
 
     #[test]
     fn an_existing_topic_is_compared_with_the_requested_settings() {

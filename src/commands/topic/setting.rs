@@ -1,6 +1,9 @@
 //! Parses the `name=value` argument of `--set`.
 
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
 use server_core::config::plain_value;
+use std::collections::BTreeMap;
 use std::str::FromStr;
 
 /// A setting and its value.
@@ -26,6 +29,18 @@ impl FromStr for Setting {
     }
 }
 
+/// Returns the values by name. Fails if a setting has two, of which one would be ignored.
+pub(super) fn by_name(settings: Vec<Setting>) -> Result<BTreeMap<String, String>, Failure> {
+    let mut values = BTreeMap::new();
+    for Setting { name, value } in settings {
+        if values.get(&name).is_some_and(|earlier| *earlier != value) {
+            return Err(Failure::new(Exit::Usage, format!("{name} is specified twice")));
+        }
+        values.insert(name, value);
+    }
+    Ok(values)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -36,5 +51,13 @@ mod tests {
         assert_eq!((setting.name.as_str(), setting.value.as_str()), ("a", "b=c"));
         assert!("=b".parse::<Setting>().is_err());
         assert!("b".parse::<Setting>().is_err());
+    }
+
+    #[test]
+    fn a_setting_cannot_have_two_values() {
+        let parse = |texts: [&str; 2]| by_name(texts.map(|it| it.parse().unwrap()).into());
+        assert_eq!(parse(["a=1", "b=2"]).unwrap().len(), 2);
+        assert_eq!(parse(["a=1", "a=1"]).unwrap().len(), 1);
+        assert!(parse(["a=1", "a=2"]).is_err());
     }
 }

@@ -267,6 +267,9 @@ async fn records_are_committed_only_when_their_reader_has_processed_them() {
             let mut process = cluster_command(&cluster, args).stdout(stdout).spawn().unwrap();
             assert_eq!(process.wait().await.unwrap().code(), Some(2), "{args:?}");
         }
+        let read_only = std::fs::File::open("/dev/null").unwrap();
+        let mut process = cluster_command(&cluster, args).stdout(read_only).spawn().unwrap();
+        assert_eq!(process.wait().await.unwrap().code(), Some(1), "{args:?}");
     }
     let failing = [&receive[..], &["--", "false"]].concat();
     assert_eq!(run_with_deadline(&cluster, &failing).await.status.code(), Some(1));
