@@ -57,6 +57,41 @@ async fn every_change_refuses_a_parameter_that_it_would_ignore() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_is_incomplete_or_contradicts_itself_changes_nothing() {
+    let (cluster, client) = start_one_node("t", 1).await;
+    let id = cluster.broker(0).cluster().view().cluster_id;
+    let retention = format!("/v3/clusters/{id}/topics/t/configs/retention.ms");
+    let (set_retention, commit) = (format!("PUT {retention}"), "PUT /v1/groups/g/offsets");
+    let at = |offset: u64| json!({"topic": "t", "partition": 0, "offset": offset});
+    client.call(&set_retention, &json!({"value": "-1"})).await;
+    assert_eq!(status(put(&client, "v", &[])).await, 200);
+    client.call(commit, &json!({"offsets": [at(1)]})).await;
+
+    let twice = r#"{"config": {"retention.ms": "-1", "retention.ms": "1000"}}"#;
+    for (line, body) in [
+        (&*set_retention, String::new()),
+        (&set_retention, "{}".to_owned()),
+        ("PUT /v1/topics/other", twice.to_owned()),
+        (commit, json!({"offsets": [at(1), at(0)]}).to_string()),
+        ("POST /topics/t", json!({"value_schema_id": 1, "records": [{"value": 1}]}).to_string()),
+        ("GET /v1/topics/t/records?last_event_id=0:1", String::new()),
+        ("GET /v1/topics/t/partitions/0/records?last_event_id=0:1", String::new()),
+    ] {
+        let request = with(&client, line, &[("content-type", "application/json")]).body(body);
+        assert!(matches!(status(request).await, 400 | 422), "{line}");
+    }
+    let delete = with(&client, &format!("DELETE {KEY}"), &[("record-tombstone", "false")]);
+    assert_eq!(status(delete).await, 400);
+    let nothing = json!({"to": "earliest", "partitions": []});
+    assert_eq!(client.call("POST /v1/groups/g/reset", &nothing).await["offsets"], json!([]));
+
+    assert_eq!(client.json(&retention).await["value"], "-1");
+    assert_eq!(client.json("/v1/groups/g/offsets").await["offsets"][0]["offset"], 1);
+    assert_eq!(client.json("/v1/topics/t").await["partitions"][0]["high_watermark"], 1);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_key_honours_or_refuses_each_header() {
     let (cluster, client) = start_one_node("t", 1).await;
     let first = etag(put(&client, "whole", &[])).await;

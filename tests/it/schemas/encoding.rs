@@ -70,27 +70,43 @@ async fn rest_proxy_clients_write_and_read_avro() {
         let request = cluster.client.post(cluster.url(0, "/topics/t"));
         send(request.header("content-type", AVRO).body(body.to_string())).await
     };
+    let id = site.get("/v1/cluster").await["cluster_id"].take();
+    let line = format!("POST /v3/clusters/{}/topics/t/records:batch", id.as_str().unwrap());
+    // The schema of a refused record is not registered.
+    for (record, status) in
+        [(json!({"value": 5}), 422), (json!({"value": "a", "partition": 7}), 404)]
+    {
+        let body = json!({"records": [record], "value_schema": r#""string""#});
+        assert_eq!(produce(body).await.0, status);
+    }
+    let entry = json!({"id": "a", "value": {"type": "AVRO", "schema": r#""string""#, "data": 5}});
+    let response = site.send(&line, json!({"entries": [entry]})).await.1;
+    assert_eq!(response["failures"][0]["id"], "a", "{response}");
+    assert_eq!(site.get("/subjects").await, json!([]));
+
     let schema = r#"["null","int"]"#;
     let (_, response) =
         produce(json!({"records": [{"value": {"int": 1}}], "value_schema": schema})).await;
     assert_eq!(response["value_schema_id"], 1, "{response}");
-    assert_eq!(
-        produce(json!({"value_schema_id": 1, "records": [{"value": {"int": 2}}]})).await.0,
-        200
-    );
+    for (text, status) in [(r#"["null","long"]"#, 422), (r#"["null", "int"]"#, 200)] {
+        let records = json!([{"value": {"int": 2}}]);
+        let body = json!({"value_schema_id": 1, "value_schema": text, "records": records});
+        assert_eq!(produce(body).await.0, status, "{text}");
+    }
     assert_eq!(produce(json!({"value_schema_id": 1, "records": [{"key": 1}]})).await.0, 422);
 
-    let id = site.get("/v1/cluster").await["cluster_id"].take();
     let entries = json!([
         {"id": "a", "value": {"type": "AVRO", "schema": schema, "data": {"int": 3}}},
         {"id": "b", "value": {"data": {"int": 4}}},
         {"id": "c", "value": {"type": "PROTOBUF", "schema_id": 1, "data": {}}},
+        {"id": "d", "value": {"schema_id": 1, "subject": "other", "data": {"int": 5}}},
+        {"id": "e", "value": {"schema_id": 1, "schema_version": 2, "data": {"int": 6}}},
     ]);
-    let line = format!("POST /v3/clusters/{}/topics/t/records:batch", id.as_str().unwrap());
     let response = site.call(&line, json!({"entries": entries})).await;
     let summary = json!({"type": "AVRO", "size": 7, "subject": "t-value", "schema_id": 1, "schema_version": 1});
     assert_eq!(response["successes"][1]["value"], summary, "{response}");
-    assert_eq!(response["failures"][0]["id"], "c");
+    let failed = response["failures"].as_array().unwrap().iter().map(|it| &it["id"]);
+    assert!(failed.eq(["c", "d", "e"].iter()), "{response}");
 
     site.call(
         "POST /consumers/g",

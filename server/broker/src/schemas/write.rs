@@ -68,6 +68,24 @@ impl Schemas {
         Ok(outcome)
     }
 
+    /// Applies a change to `catalog` alone, and returns its decision. Fails if the change would be
+    /// refused.
+    #[boxed]
+    pub async fn preview(
+        &self,
+        change: &Change,
+        catalog: &mut Catalog,
+        deadline: Instant,
+    ) -> Result<Decision, RegistryError> {
+        let decision = self.decide(change, catalog.clone(), deadline).await?;
+        for record in &decision.records {
+            self.check_ownership()?;
+            let replayed = catalog.replay(Some(&record.key()), record.value().as_deref());
+            replayed.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?;
+        }
+        Ok(decision)
+    }
+
     /// Fails if a change would be refused. This call blocks.
     pub fn dry_run(&self, catalog: &Catalog, change: &Change) -> Result<(), RegistryError> {
         if !change.decide(catalog)?.records.is_empty() {

@@ -7,3 +7,4 @@ pub(super) mod media;
 pub(super) mod offset;
 pub(super) mod record;
 pub mod strict_json;
+pub(crate) mod unique_names;

@@ -5,7 +5,7 @@
 
 use super::body;
 use crate::codec::media;
-use crate::codec::strict_json;
+use crate::codec::{strict_json, unique_names};
 use crate::state::HttpState;
 use axum::extract::{FromRequest, Request};
 use axum::http::{Uri, header};
@@ -27,11 +27,14 @@ impl<T: DeserializeOwned> FromRequest<HttpState> for JsonBody<T> {
             media::check_json_content_type(&parts.headers)?;
         }
         let text = if is_empty { b"{}" } else { check_utf8(&received.bytes)? };
-        let document = strict_json::from_slice(text).map_err(|error| {
-            Error::new(ErrorKind::MalformedJson, format!("invalid request body: {error}"))
-        })?;
+        let document = strict_json::from_slice(text).map_err(|error| malformed(&error))?;
+        unique_names::check(text).map_err(|error| malformed(&error))?;
         Ok(Self(document))
     }
+}
+
+fn malformed(error: &serde_json::Error) -> Error {
+    Error::new(ErrorKind::MalformedJson, format!("invalid request body: {error}"))
 }
 
 fn is_v2(uri: &Uri) -> bool {

@@ -261,6 +261,7 @@ pub(super) async fn fetch(
         };
         return options.start(state).await;
     }
+    follow::refuse_resumption(query.last_event_id.as_deref())?;
     let topic_metadata = state.broker.cluster().lookup(&topic)?;
     let PartitionRead { fetched, last_stable_offset, .. } = if has_markers {
         Box::pin(replicas.read_with_markers(fetch, isolation)).await?

@@ -219,6 +219,7 @@ pub(super) async fn fetch(
         };
         return options.start(state).await;
     }
+    follow::refuse_resumption(query.last_event_id.as_deref())?;
     let bounds = per_partition.page_bounds(&state);
     // With a limit for each partition, the batch headers do not tell when the page is full.
     let records_max =

@@ -147,6 +147,15 @@ pub(super) fn parse_reset(policy: Option<OffsetReset>, is_stream: bool) -> Resul
     }
 }
 
+/// Refuses the position of a stream in a request for one page, which would start elsewhere.
+pub(super) fn refuse_resumption(last_event_id: Option<&str>) -> Result<(), Error> {
+    if last_event_id.is_some_and(|id| !id.is_empty()) {
+        let message = "last_event_id applies to streams; a page starts at an offset";
+        return Err(Error::new(ErrorKind::InvalidRequest, message));
+    }
+    Ok(())
+}
+
 impl FollowStreamOptions {
     /// Starts the stream. A failure at this point is returned as a normal error response with its
     /// status code.

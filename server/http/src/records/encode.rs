@@ -2,6 +2,9 @@
 //!
 //! A request is first parsed without the registry, and most never need it. At the first record that
 //! must be encoded, the parse is abandoned, the catalog is read, and the body is parsed again.
+//!
+//! A REST Proxy request may bring a new schema. It is first encoded as if that were registered, so
+//! that a refused record leaves no version behind for later ones to be compatible with.
 
 use crate::auth::RequestPrincipal;
 use crate::codec::record::IncomingRecord;
@@ -28,11 +31,22 @@ pub(crate) struct Encoder<'a> {
     catalog: Option<Arc<Catalog>>,
     /// Whether a parse has failed because the catalog was not read.
     lacks_catalog: bool,
+    new_schemas: NewSchemas,
     /// The total size of the encoded keys and values. Default values can make it far larger than
     /// the body.
     bytes: usize,
     budget: &'a Budget,
     reservation: Option<MemoryReservation>,
+}
+
+/// What an encoder does with the schemas that a request brings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum NewSchemas {
+    /// It would preview them, and has met none.
+    None,
+    /// They are only in its own catalog, so its output must not be appended.
+    Previewed,
+    Registered,
 }
 
 /// The schema that a REST Proxy request names for its keys or its values.
@@ -59,6 +73,7 @@ impl<'a> Encoder<'a> {
             deadline,
             catalog: None,
             lacks_catalog: false,
+            new_schemas: NewSchemas::None,
             bytes: 0,
             budget,
             reservation: None,
@@ -156,25 +171,75 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Finds or registers the schema of a REST Proxy request.
+    /// Returns whether the records were encoded with previewed schemas. If so, the caller must
+    /// discard them and encode them again, which registers those schemas.
+    pub(crate) fn end_preview(&mut self) -> bool {
+        let has_previewed = self.new_schemas == NewSchemas::Previewed;
+        if has_previewed {
+            (self.new_schemas, self.catalog, self.bytes) = (NewSchemas::Registered, None, 0);
+        }
+        has_previewed
+    }
+
+    /// Previews or registers a schema, and returns its id.
+    async fn register(&mut self, registration: Registration) -> Result<Option<i32>, Error> {
+        self.principal.check_subject(Operation::Write, &registration.subject)?;
+        let (schemas, change) = (self.state.broker.schemas(), Change::Register(registration));
+        let (outcome, catalog) = if self.new_schemas == NewSchemas::Registered {
+            (schemas.change(change, self.deadline).await?, schemas.current(self.deadline).await?)
+        } else {
+            let mut catalog = match &self.catalog {
+                Some(catalog) => Catalog::clone(catalog),
+                None => schemas.current(self.deadline).await?,
+            };
+            let decision = schemas.preview(&change, &mut catalog, self.deadline).await?;
+            if !decision.records.is_empty() {
+                self.new_schemas = NewSchemas::Previewed;
+            }
+            (decision.outcome, catalog)
+        };
+        self.catalog = Some(Arc::new(catalog));
+        Ok(if let ChangeOutcome::Registered { id, .. } = outcome { Some(id) } else { None })
+    }
+
+    /// Returns whether a schema describes the same data as a version.
+    async fn is_schema_of(&mut self, content: Content, version: &Version) -> Result<bool, Error> {
+        let (catalog, subject) = (self.catalog()?, Arc::clone(&version.subject));
+        let find = move || {
+            Ok(catalog.look_up(&subject, &content, Deleted::Include)?.map(|it| it.schema.id))
+        };
+        Ok(self.state.broker.schemas().evaluate(self.deadline, find).await?
+            == Some(version.schema.id))
+    }
+
+    /// Finds the schema of a REST Proxy request. After a new one, see [`Encoder::end_preview`].
     pub(crate) async fn resolve(&mut self, named: ProxySchema<'_>) -> Result<Version, Error> {
-        let ProxySchema { subject, schema_type, mut id, version, text } = named;
-        if let Some(text) = text.filter(|_| id.is_none()) {
-            self.principal.check_subject(Operation::Write, &subject)?;
+        let ProxySchema { subject, schema_type, mut id, version: number, text } = named;
+        let text_beside_id = text.filter(|_| id.is_some());
+        if let (Some(text), None) = (text, id) {
             let schema_type = schema_type.unwrap_or_default();
             let content = Content { schema_type, text: text.to_owned(), ..Content::default() };
             let registration =
                 Registration { subject: subject.clone(), content, ..Registration::default() };
-            let registering =
-                self.state.broker.schemas().change(Change::Register(registration), self.deadline);
-            if let ChangeOutcome::Registered { id: registered, .. } = Box::pin(registering).await? {
-                id = Some(registered);
-            }
-            self.catalog =
-                Some(Arc::new(self.state.broker.schemas().current(self.deadline).await?));
+            id = Box::pin(self.register(registration)).await?;
         }
         self.load_catalog().await?;
-        let version = self.select(&subject, id.map(SchemaId::Number), version)?;
+        let version = self.select(&subject, id.map(SchemaId::Number), number)?;
+        let contradiction = |field: &str| {
+            let message =
+                format!("the {field} in the request is not that of schema {}", version.schema.id);
+            Error::new(ErrorKind::NotConvertible, message)
+        };
+        if number.is_some_and(|number| number > 0 && number != version.number) {
+            return Err(contradiction("version"));
+        }
+        let stored = &version.schema.content;
+        if let Some(text) = text_beside_id.filter(|text| *text != stored.text) {
+            let content = Content { text: text.to_owned(), ..stored.clone() };
+            if !Box::pin(self.is_schema_of(content, &version)).await? {
+                return Err(contradiction("schema"));
+            }
+        }
         let actual = version.schema.content.schema_type;
         if let Some(expected) = schema_type.filter(|expected| *expected != actual) {
             let [actual, expected] = [actual, expected].map(|kind| kind.format().name());

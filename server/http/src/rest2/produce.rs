@@ -75,8 +75,14 @@ impl BodyFormat for V2Format {
             Self::Schema(format) => format,
         };
         let (body, depth_max) = (&request.received.bytes, request.state.limits.json_depth_max);
-        let schemas = Box::pin(format.read_records(encoder, body, depth_max, &mut append)).await?;
-        Ok((append, schemas))
+        loop {
+            let reading = format.read_records(encoder, body, depth_max, &mut append);
+            let schemas = Box::pin(reading).await?;
+            if !encoder.end_preview() {
+                return Ok((append, schemas));
+            }
+            append.clear();
+        }
     }
 }
 

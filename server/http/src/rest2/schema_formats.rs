@@ -2,7 +2,7 @@
 //! decodes.
 
 use crate::codec::media;
-use crate::codec::record::{IncomingRecord, JsonRecordFormat, RecordParser};
+use crate::codec::record::{IncomingRecord, JsonRecordFormat, RecordParser, SCHEMA_FIELDS};
 use crate::codec::strict_json;
 use crate::extract::document::check_utf8;
 use crate::records::{Encoder, ProxySchema, push_encoded};
@@ -98,7 +98,8 @@ impl SchemaFormat {
                 let value = encode(encoder, "value", value.as_ref(), record.value)?;
                 push_encoded(&record, key.as_deref(), value.as_deref(), append)
             };
-            RecordParser::new(JsonRecordFormat::V2Json, depth_max, push).parse_document(body)
+            RecordParser::new(JsonRecordFormat::V2Json, depth_max, push)
+                .parse_document_ignoring(body, &SCHEMA_FIELDS)
         };
         encoder.run(body.len(), parse).await?;
         Ok(UsedSchemas { key: key.map(|it| it.schema.id), value: value.map(|it| it.schema.id) })

@@ -25,7 +25,9 @@ use std::collections::BTreeMap;
 #[serde(deny_unknown_fields)]
 pub(super) struct UpdateConfigRequest {
     /// The new value: a string, a number or a boolean. Null resets the setting to its default.
-    #[schema(value_type = Option<String>)]
+    // The field is required, because a request that has lost its body must not reset the setting.
+    #[serde(deserialize_with = "Option::deserialize")]
+    #[schema(value_type = Option<String>, required)]
     value: Option<SettingText>,
 }
 

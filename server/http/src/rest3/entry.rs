@@ -87,7 +87,7 @@ enum Outcome<'a> {
 }
 
 impl Entry {
-    /// Finds or registers the schemas of the key and the value.
+    /// Finds the schemas of the key and the value.
     pub(super) async fn resolve(
         &mut self,
         encoder: &mut Encoder<'_>,

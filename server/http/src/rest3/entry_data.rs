@@ -98,7 +98,7 @@ impl EntryData {
         Err(Error::new(ErrorKind::NotConvertible, format!("type {name:?} {reason}")))
     }
 
-    /// Finds or registers the schema, if the data needs one.
+    /// Finds the schema, if the data needs one.
     pub(super) async fn resolve(
         &mut self,
         encoder: &mut Encoder<'_>,
@@ -119,7 +119,15 @@ impl EntryData {
             version: self.schema_version,
             text: self.schema.as_deref(),
         };
-        self.resolved = Some(Box::pin(encoder.resolve(named)).await?);
+        let version = Box::pin(encoder.resolve(named)).await?;
+        // An id is also found in other subjects, which is wrong only if the request names one.
+        if let (Some(id), Some(subject)) = (self.schema_id, &self.subject)
+            && **subject != *version.subject
+        {
+            let message = format!("subject {subject:?} has no version with schema {id}");
+            return Err(Error::new(ErrorKind::NotConvertible, message));
+        }
+        self.resolved = Some(version);
         Ok(())
     }
 

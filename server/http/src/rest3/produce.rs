@@ -185,24 +185,30 @@ async fn append<'a>(
     let depth_max = state.limits.json_depth_max;
     let pushing = async {
         let mut encoder = Encoder::new(state, principal, budget, state.deadline(None)?);
-        for result in &mut entries {
-            if let Ok(entry) = result
-                && let Err(error) = entry.resolve(&mut encoder, topic.as_str()).await
-            {
-                *result = Err(error);
-            }
-        }
-        let push_all = |encoder: &mut Encoder<'_>| {
+        loop {
             for result in &mut entries {
                 if let Ok(entry) = result
-                    && let Err(error) = entry.push_into(&mut append, encoder, now_ms, depth_max)
+                    && let Err(error) = entry.resolve(&mut encoder, topic.as_str()).await
                 {
                     *result = Err(error);
                 }
             }
-            Ok(())
-        };
-        encoder.run(0, push_all).await
+            let push_all = |encoder: &mut Encoder<'_>| {
+                for result in &mut entries {
+                    if let Ok(entry) = result
+                        && let Err(error) = entry.push_into(&mut append, encoder, now_ms, depth_max)
+                    {
+                        *result = Err(error);
+                    }
+                }
+                Ok(())
+            };
+            encoder.run(0, push_all).await?;
+            if !encoder.end_preview() {
+                return Ok::<(), Error>(());
+            }
+            append.clear();
+        }
     };
     if let Err(error) = pushing.await {
         return all_failed(&error);

@@ -24,7 +24,7 @@ pub(crate) mod shape;
 mod write;
 
 pub(crate) use headers::{HEADERS_MAX, Headers};
-pub(crate) use read::{IncomingRecord, RecordParser, json_bytes};
+pub(crate) use read::{IncomingRecord, RecordParser, SCHEMA_FIELDS, json_bytes};
 pub(crate) use write::{DecodedField, Decodings, native, native_with_topic, v2, v2_decoded};
 
 /// The JSON representation of keys and values.

@@ -412,6 +412,7 @@ impl<'de, F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> Visitor<'de>
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         use serde::de::Error as _;
+        let is_v2 = self.reader.format != JsonRecordFormat::Native;
         let mut found = false;
         while let Some(field) = map.next_key::<String>()? {
             if field == "records" {
@@ -421,6 +422,12 @@ impl<'de, F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> Visitor<'de>
                 map.next_value_seed(RecordListVisitor { reader: &mut *self.reader })?;
             } else if self.ignored.contains(&field.as_str()) {
                 map.next_value::<IgnoredAny>()?;
+            } else if is_v2 && SCHEMA_FIELDS.contains(&field.as_str()) {
+                // Generated clients send these fields as null in every format.
+                if map.next_value::<Option<IgnoredAny>>()?.is_some() {
+                    let formats = "the Content-Type of avro, protobuf or jsonschema";
+                    return Err(A::Error::custom(format!("`{field}` needs {formats}")));
+                }
             } else {
                 return Err(A::Error::unknown_field(&field, &["records"]));
             }
@@ -428,6 +435,10 @@ impl<'de, F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> Visitor<'de>
         if found { Ok(()) } else { Err(A::Error::missing_field("records")) }
     }
 }
+
+/// The top-level fields of a v2 produce request that name its schemas.
+pub(crate) const SCHEMA_FIELDS: [&str; 4] =
+    ["key_schema", "key_schema_id", "value_schema", "value_schema_id"];
 
 /// Returns the top-level fields of a produce request that are ignored.
 fn ignored_fields(format: JsonRecordFormat) -> &'static [&'static str] {
@@ -443,9 +454,7 @@ fn ignored_fields(format: JsonRecordFormat) -> &'static [&'static str] {
         "next",
         "acks",
     ];
-    const SCHEMA_FIELDS: [&str; 4] =
-        ["key_schema", "key_schema_id", "value_schema", "value_schema_id"];
-    if format == JsonRecordFormat::Native { &PAGE_FIELDS } else { &SCHEMA_FIELDS }
+    if format == JsonRecordFormat::Native { &PAGE_FIELDS } else { &[] }
 }
 
 struct RecordListVisitor<'r, F> {
@@ -620,13 +629,14 @@ mod tests {
     }
 
     #[test]
-    fn schema_fields_are_ignored_only_in_v2() {
-        let body = r#"{"key_schema_id":null,"value_schema":"x","records":[{"value":1}]}"#;
-        assert_eq!(parse(JsonRecordFormat::V2Json, body).unwrap().len(), 1);
-        assert_eq!(
-            parse(JsonRecordFormat::Native, body).unwrap_err().kind,
-            ErrorKind::MalformedJson
-        );
+    fn a_format_without_schemas_takes_their_fields_only_as_null_and_in_v2() {
+        let null = r#"{"key_schema_id":null,"records":[{"value":1}]}"#;
+        let named = r#"{"value_schema":"x","records":[{"value":1}]}"#;
+        assert_eq!(parse(JsonRecordFormat::V2Json, null).unwrap().len(), 1);
+        for (format, body) in [(JsonRecordFormat::Native, null), (JsonRecordFormat::V2Json, named)]
+        {
+            assert_eq!(parse(format, body).unwrap_err().kind, ErrorKind::MalformedJson, "{body}");
+        }
     }
 
     #[test]

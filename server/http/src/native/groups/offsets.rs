@@ -23,6 +23,7 @@ use server_broker::{GuardedChange, NewStarts};
 use server_core::coordinator::{Committer, GroupName, MemberId};
 use server_core::error::{Error, ErrorKind};
 use server_core::security::{Operation, ResourceKind};
+use std::collections::BTreeSet;
 use uuid::Uuid;
 
 /// The committed offsets of a group.
@@ -154,7 +155,12 @@ pub(in crate::native) fn validate_offsets(
     }
     let topic_ids: Vec<_> = offsets.iter().map(|offset| offset.topic_id).collect();
     let offsets = offsets.into_iter().map(CommitIn::validate).collect::<Result<Vec<_>, _>>()?;
-    principal.check_partitions(Operation::Read, offsets.iter().map(|offset| &offset.at))?;
+    let mut partitions = BTreeSet::new();
+    if let Some(repeated) = offsets.iter().find(|offset| !partitions.insert(&offset.at)) {
+        let message = format!("the offsets name {} twice", repeated.at);
+        return Err(Error::new(ErrorKind::InvalidRequest, message));
+    }
+    principal.check_partitions(Operation::Read, partitions)?;
     for (offset, topic_id) in offsets.iter().zip(topic_ids) {
         Incarnation::check(state, &offset.at.topic, topic_id)?;
     }

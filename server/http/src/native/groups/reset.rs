@@ -29,10 +29,10 @@ pub(super) struct Reset {
     /// Reset all partitions of these topics.
     #[serde(default)]
     topics: Vec<String>,
-    /// Reset these partitions. If neither topics nor partitions are given, the reset covers all
+    /// Reset these partitions. Without this field and without a topic, the reset covers all
     /// committed offsets in topics that the caller may describe.
     #[serde(default)]
-    partitions: Vec<PlaceView>,
+    partitions: Option<Vec<PlaceView>>,
     /// Report the result without changing any offsets.
     #[serde(default)]
     dry_run: bool,
@@ -130,8 +130,9 @@ pub(super) async fn reset(
     let topics: Result<Vec<_>, InvalidValue> =
         topics.iter().map(|name| TopicName::new(name)).collect();
     let (plan, topics) = (to.parse()?, topics?);
-    let mut partitions = topic_partitions(&partitions)?;
-    let selects_all = topics.is_empty() && partitions.is_empty();
+    // The Rust client always sends `topics`, so only `partitions` can state an empty selection.
+    let selects_all = topics.is_empty() && partitions.is_none();
+    let mut partitions = topic_partitions(&partitions.unwrap_or_default())?;
     let offsets = match plan {
         Plan::Previewed(rows) if selects_all => rows,
         Plan::Previewed(_) => {

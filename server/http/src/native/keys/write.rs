@@ -149,6 +149,11 @@ async fn write(
 ) -> Result<Response, Error> {
     let (parts, body) = request.into_parts();
     let key = query.key_encoding.unwrap_or_default().decode(&key)?;
+    let keeps_value = parts.headers.get("record-tombstone").is_some_and(|it| it == "false");
+    if content == Content::Tombstone && keeps_value {
+        let message = "DELETE appends a tombstone, but Record-Tombstone is false";
+        return Err(Error::new(ErrorKind::InvalidRequest, message));
+    }
     let alternatives = alternatives(&parts.headers)?;
     if !alternatives.is_empty() {
         principal.check_condition(&topic)?;

@@ -211,7 +211,11 @@ pub(super) async fn committed(
 ) -> Result<Response, Error> {
     let view = state.broker.groups().member(&group, &member).await.map_err(v2_error)?;
     let selection = match (selection.partitions, query.partitions.as_deref()) {
-        (Some(listed), _) => topic_partitions(&listed)?,
+        (Some(_), Some(_)) => {
+            let message = "name the partitions in the query or in the body, not in both";
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
+        }
+        (Some(listed), None) => topic_partitions(&listed)?,
         (None, Some(listed)) => parse_partition_list(listed)?,
         (None, None) => topic_partitions(&principal.visible(view).assigned)?,
     };
