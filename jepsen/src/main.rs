@@ -69,9 +69,13 @@ mod tests {
     #[test]
     fn documented_commands_parse() {
         let lines = include_str!("../../docs/internals/fault-tests.md").lines();
-        let commands = lines.filter_map(|line| Some(line.split_once(" -p jepsen ")?.1));
+        let commands = lines.filter_map(|line| {
+            line.strip_prefix("cargo ")
+                .filter(|it| it.starts_with("jepsen "))
+                .or_else(|| Some(line.split_once(" -p jepsen ")?.1))
+        });
         let parsed = commands.map(|command| {
-            // The `--` takes the position of the program name.
+            // `jepsen` or `--` takes the position of the program name.
             let args = command.split_whitespace().take_while(|arg| *arg != "#");
             Command::try_parse_from(args).unwrap_or_else(|error| panic!("{command}: {error}"))
         });
