@@ -200,7 +200,7 @@ impl Server {
             broker.tiering().set_store(tier);
         }
         if let Some(tls) = &security.tls {
-            broker.cluster().set_tls(Arc::clone(tls));
+            broker.health().set_tls(Arc::clone(tls));
         }
         let listeners = kafka_listeners.into_iter().map(|it| (it.name, it.listener)).collect();
         let tasks =
@@ -296,7 +296,7 @@ impl Server {
                     let reason = format!("the state of this node cannot be persisted: {reason}");
                     return Failure { why: reason, cause: Cause::Disk(fault) };
                 }
-                if let Some((fault, reason)) = self.broker.cluster().metadata_failure() {
+                if let Some((fault, reason)) = self.broker.membership().metadata_failure() {
                     let mut reason = format!("the metadata cannot be persisted: {reason}");
                     if fault == Some(Fault::Damaged) {
                         reason
@@ -308,7 +308,7 @@ impl Server {
         };
         tokio::select! {
             failure = disk_failure => failure,
-            reason = self.broker.cluster().await_rejection() => Failure { why: reason, cause: Cause::Refused },
+            reason = self.broker.cluster().standing().await_rejection() => Failure { why: reason, cause: Cause::Refused },
         }
     }
 
@@ -316,9 +316,9 @@ impl Server {
     /// documentation.
     pub async fn shutdown(self) -> io::Result<()> {
         let safe_stop_wait = self.live.current().safe_stop_wait;
-        let is_halted = self.broker.cluster().is_halted();
+        let is_halted = self.broker.cluster().standing().is_halted();
         if !safe_stop_wait.is_zero() && !is_halted {
-            Box::pin(self.broker.cluster().await_safe_stop(safe_stop_wait)).await;
+            Box::pin(self.broker.health().await_safe_stop(safe_stop_wait)).await;
         }
         if !is_halted {
             self.broker.drain(self.live.current().drain).await;

@@ -17,7 +17,7 @@ use clap::Args;
 use protocol::{PARTITIONS_MAX, TopicName};
 use serde::Serialize;
 use server::Server;
-use server_broker::{BLOCKING_AGE_MS, Cluster, NewTopic};
+use server_broker::{BLOCKING_AGE_MS, Broker, Cluster, NewTopic};
 use server_core::config::{Config, HostName, KafkaListener, WebOrigin};
 use server_core::coordinator::GroupName;
 use server_core::process::raise_open_file_limit;
@@ -237,7 +237,7 @@ async fn prepare(
 ) -> Result<(), Failure> {
     let cluster = server.broker().cluster();
     let deadline = Instant::now() + timeout;
-    wait_until_healthy(cluster, deadline).await?;
+    wait_until_healthy(server.broker(), deadline).await?;
     for topic in topics {
         create_topic(cluster, topic, deadline).await?;
     }
@@ -246,15 +246,15 @@ async fn prepare(
     while let Err(error) = server.broker().groups().committed_offsets(&group, None).await {
         pause_or_fail(deadline, &error.message).await?;
     }
-    wait_until_healthy(cluster, deadline).await
+    wait_until_healthy(server.broker(), deadline).await
 }
 
-async fn wait_until_healthy(cluster: &Cluster, deadline: Instant) -> Result<(), Failure> {
+async fn wait_until_healthy(broker: &Broker, deadline: Instant) -> Result<(), Failure> {
     loop {
-        let reasons = match cluster.ready() {
+        let reasons = match broker.cluster().ready() {
             Err(reasons) => reasons.iter().map(ToString::to_string).collect(),
             Ok(()) if cluster.view().cluster_id.is_nil() => vec!["the cluster has no id".into()],
-            Ok(()) => cluster.health_report(BLOCKING_AGE_MS).await.reasons,
+            Ok(()) => broker.health().health_report(BLOCKING_AGE_MS).await.reasons,
         };
         if reasons.is_empty() {
             return Ok(());

@@ -1,43 +1,42 @@
 //! The broker's entry points for the fuzzer: the codecs of the inter-broker calls.
 
-use super::cluster::{
-    AwaitReconciliation, Change, CheckTlsFiles, GetBlockers, GetCertificates, GetCondition,
-    GetDifferences, GetDisk, GetDistrusted, GetInSync, GetObstacles, GetReplicaEnds, GetStatus,
-    Probe, Register,
-};
-use super::copies::{CheckClaim, GetMirrors, GetRounds, MirrorSessionHeartbeat, ReportRound};
-use super::groups::{
+use crate::census::{GetDifferences, GetDisk, GetDistrusted, GetReplicaEnds, Probe};
+use crate::cluster::{AwaitReconciliation, Change, GetInSync, Register};
+use crate::copies::{CheckClaim, GetMirrors, GetRounds, MirrorSessionHeartbeat, ReportRound};
+use crate::disks::{DiskTopics, ReportDiskUsage, ReportScarceInodes};
+use crate::groups::{
     BeginPoll, CheckPollDelivery, Commit, CommitForward, CommitReceived, DeleteGroup,
     DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetOffsetsWithStability,
     GetPartitionCommits, GetPositions, GetResets, Join, Leave, ListGroups, MemberHeartbeat, Seek,
     Subscribe,
 };
-use super::keys::KeepIndex;
-use super::lag::{GetFirstReads, ShareReadStarts};
-use super::limits::GetLimits;
-use super::monitor::{GetActivity, GetEventHistory, GetLagHistory, GetSavedSamples};
-use super::queues::{
+use crate::health::{CheckTlsFiles, GetBlockers, GetCertificates, GetObstacles};
+use crate::keys::KeepIndex;
+use crate::lag::{GetFirstReads, ShareReadStarts};
+use crate::limits::GetLimits;
+use crate::liveness::{GetCondition, GetStatus};
+use crate::monitor::{GetActivity, GetEventHistory, GetLagHistory, GetSavedSamples};
+use crate::queues::{
     Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetRecordProgress,
     GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
 };
-use super::repair::compare::{
+use crate::repair::compare::{
     ComparePage, GetContents, GetExpiryLimit, GetStateDigest, RepairFrom, ShareDifferences,
 };
-use super::repair::diagnose::Diagnose;
-use super::repair::discard::{DiscardEntries, HealAt, SettleLoss};
-use super::repair::recover::InspectReplicas;
-use super::replicas::{
+use crate::repair::diagnose::Diagnose;
+use crate::repair::discard::{DiscardEntries, HealAt, SettleLoss};
+use crate::repair::recover::InspectReplicas;
+use crate::replicas::{
     AppendBatch, AppendIdempotent, AppendLetter, AwaitReadable, BulkLetters, ClaimIdempotencyKey,
-    Conditional, ConfirmFollower, CopyBatches, CopyTransactions, CountRecords, DiskTopics,
-    EndCopied, FetchBatches, FindIdempotencyKey, FindOldest, GetExpiryEnd, GetHeldBack, GetHistory,
+    Conditional, ConfirmFollower, CopyBatches, CopyTransactions, CountRecords, EndCopied,
+    FetchBatches, FindIdempotencyKey, FindOldest, GetExpiryEnd, GetHeldBack, GetHistory,
     GetStableEnds, GetTail, GetTransactionHistory, QueryKey, ReadBatches, ReadForLeader,
-    ReadReplica, ReadUndecided, ReadWithMarkers, ReportDiskUsage, ReportScarceInodes, SkipRecords,
-    TrimLog,
+    ReadReplica, ReadUndecided, ReadWithMarkers, SkipRecords, TrimLog,
 };
-use super::routing::{
+use crate::routing::{
     Call, ConfirmRevision, GetLeaders, GetPermit, reencode_reply, reencode_request,
 };
-use super::transactions::{
+use crate::transactions::{
     AbortTransaction, AppendInTransaction, BeginRequest, CommitInTransaction, CommitRequest,
     DescribeTransaction, EndParticipant, Enlist, GetMomentEnds, GetOrphanDecision,
     ListTransactions, PauseCommits, ResumeCommits,

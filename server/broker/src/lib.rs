@@ -32,19 +32,28 @@
 #![allow(missing_docs, reason = "the crate is private to the workspace")]
 
 mod access;
+mod census;
 mod cluster;
+mod controller;
 mod copies;
+mod data_path;
+mod disks;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod groups;
 mod guard;
+mod health;
 mod keys;
 mod lag;
 mod limits;
+mod liveness;
 mod maintenance;
+mod membership;
 mod memory;
 mod metrics;
 mod monitor;
+mod moves;
+mod peer_service;
 mod periodic;
 mod planner;
 mod queues;
@@ -54,41 +63,44 @@ mod replicas;
 mod routing;
 mod schemas;
 mod service;
+mod standing;
 mod start;
+mod text;
 mod tiering;
 mod transactions;
 
 pub use access::{
-    Access, AccessOptions, AuditOutcome, Credential, Identity, LoginPolicy, Meter, Requester,
-    check_audit_file, hash_password,
+    Access, AccessOptions, AuditOutcome, Credential, Identity, LoginPolicy, Meter, Principal,
+    Requester, check_audit_file, hash_password, is_secure_url,
 };
-pub use access::{Principal, is_secure_url};
-pub use cluster::{BLOCKING_AGE_MS, DeclaredSetting, SettingSource};
+pub use census::capacity::{connections_max, descriptor_limit};
+pub use census::{Census, LedPartition};
 pub use cluster::{
-    Cluster, ClusterBootstrap, Created, LedPartition, MetadataQuorum, MoveRequest, NewTopic,
-    PartitionMove, ReplicaAssignment, Unready, UnreadyPart,
+    Cluster, ClusterBootstrap, Created, DeclaredSetting, MetadataQuorum, MoveRequest, NewTopic,
+    PartitionMove, QUEUE_TOPICS_MAX, ReplicaAssignment, SettingSource, Unready, UnreadyPart,
 };
-pub use cluster::{QUEUE_TOPICS_MAX, REPLICATION_FACTORS};
-pub use cluster::{connections_max, descriptor_limit, release_unused_directory};
 pub use copies::Copies;
 pub use groups::{
     AT_MOST_ONCE, AUTO_COMMIT, AUTO_OFFSET_RESET, ClassicError, ClassicSession, CommitOffsets,
-    Confirmation, ConsumerGroups, CurrentGroup, Delivered, Gaps, Heartbeat, JoinGroup, Joined,
-    NewOffset, OffsetReset, Poll, Polled, PolledPartition, Receipt, ResetOffsets, ResetTo, SeekTo,
+    Confirmation, ConsumerGroups, CurrentGroup, Delivered, FIRST_EPOCH, Gaps, Heartbeat, JoinGroup,
+    Joined, NewOffset, OffsetReset, Poll, Polled, PolledPartition, Receipt, ResetOffsets, ResetTo,
+    SeekTo, member_host,
 };
-pub use groups::{FIRST_EPOCH, member_host};
 pub use guard::{Consent, Guard, GuardedChange, NewStarts};
+pub use health::{BLOCKING_AGE_MS, Health};
 pub use keys::{FoundKey, KeyAddress, KeyFollower, Keys, Lookup, StreamPosition};
 pub use lag::{ConnectionReads, ReadStarts};
 pub use limits::LimitUse;
 pub use maintenance::{HeldTopic, Holds};
+pub use membership::Membership;
 pub use metrics::Metrics;
-pub use monitor::{EventGap, EventPosition, GapReason, Timeline};
-pub use monitor::{LAG_SERIES_MAX, Monitor, RequestView};
-pub use queues::PartitionDetails;
+pub use monitor::{
+    EventGap, EventPosition, GapReason, LAG_SERIES_MAX, Monitor, RequestView, Timeline,
+};
+pub use moves::Moves;
 pub use queues::{
-    AcquireLimits, Acquired, DeliveredRange, JobFilter, PendingCommit, QueueEdit, QueueLeader,
-    Queues, RECEIVE_BYTES_MAX, Receive,
+    AcquireLimits, Acquired, DeliveredRange, JobFilter, PartitionDetails, PendingCommit, QueueEdit,
+    QueueLeader, Queues, RECEIVE_BYTES_MAX, Receive,
 };
 pub use read::{
     DecodedText, Holes, MissingPartition, OnMissing, PageMatcher, PartitionReadResult,
@@ -99,13 +111,11 @@ pub use repair::discard::AcceptedLoss;
 pub use repair::recover::{
     MetadataRecovery, MetadataReport, check_rejoin, record_recovery, rejoin_metadata, unknown_logs,
 };
-pub use replicas::EndCopied;
-pub use replicas::IdempotentRequest;
-pub use replicas::ReadSource;
 pub use replicas::{
-    Append, AppendOptions, AppendResult, Backlog, Durability, Fetch, Fetched, Idempotence,
-    LocalAppendResult, LocalFetched, LocalPartition, LocalProduce, LocalRead, NewRecord, Produce,
-    Produced, ReadLimits, RecordResult, Replicas, StartedAppend,
+    Append, AppendOptions, AppendResult, Backlog, Durability, EndCopied, Fetch, Fetched,
+    Idempotence, IdempotentRequest, LocalAppendResult, LocalFetched, LocalPartition, LocalProduce,
+    LocalRead, NewRecord, Produce, Produced, ReadLimits, ReadSource, RecordResult, Replicas,
+    StartedAppend,
 };
 pub use routing::{LeaderRequirement, Leaders, NotServed};
 pub use schemas::{SchemaTopicOwner, Schemas};
@@ -113,6 +123,7 @@ pub use server_core::coordinator::transactions::IdempotencyKey;
 pub use server_core::partition::{
     AbortedTransaction, FetchFrom, Freshness, LogEnds, OpenTransaction, PartitionRead, StableEnds,
 };
+pub use standing::release_unused_directory;
 pub use start::{BrokerLimits, BrokerOptions};
 pub use tiering::{
     DiscardedOffsets, NodeFingerprint, PartitionTierStatus, StoredPartition, TierBounds,
@@ -123,10 +134,11 @@ pub use transactions::{
     TransactionFilter, TransactionStats, TransactionalWrite, Transactions,
 };
 
+use controller::Controller;
+use data_path::DataPath;
 use maintenance::KeyMemory;
 use protocol::TopicName;
 use protocol::api::TopicSummary;
-use routing::Router;
 use server_core::error::Error;
 use server_core::tasks::Tasks;
 use std::fmt;
@@ -142,17 +154,14 @@ pub struct Broker {
 
 /// The components of a broker.
 struct BrokerComponents {
-    router: Arc<Router>,
-    replicas: Arc<Replicas>,
-    cluster: Arc<Cluster>,
-    keys: Arc<Keys>,
-    groups: Arc<ConsumerGroups>,
-    transactions: Arc<Transactions>,
-    queues: Arc<Queues>,
-    schemas: Schemas,
+    data: DataPath,
+    census: Arc<Census>,
+    controller: Arc<Controller>,
+    membership: Arc<Membership>,
+    health: Arc<Health>,
+    moves: Arc<Moves>,
     tiering: Arc<Tiering>,
     repairs: Arc<Repairs>,
-    access: Arc<Access>,
     monitor: Arc<Monitor>,
     holds: Arc<Holds>,
     /// The memory used by the running compaction.
@@ -165,17 +174,37 @@ struct BrokerComponents {
 impl Broker {
     /// Returns the interface for producing to and fetching from the cluster's partitions.
     pub fn replicas(&self) -> &Replicas {
-        &self.components.replicas
+        &self.components.data.replicas
     }
 
     /// Returns the interface for requests by key.
     pub fn keys(&self) -> &Arc<Keys> {
-        &self.components.keys
+        &self.components.data.keys
     }
 
-    /// Returns the interface for topics, brokers and health.
+    /// Returns the interface for topics, brokers and their settings.
     pub fn cluster(&self) -> &Cluster {
-        &self.components.cluster
+        &self.components.data.cluster
+    }
+
+    /// Returns the interface for the state of replicas on all brokers.
+    pub fn census(&self) -> &Census {
+        &self.components.census
+    }
+
+    /// Returns the interface for readiness and health.
+    pub fn health(&self) -> &Health {
+        &self.components.health
+    }
+
+    /// Returns the interface for this node's membership of its cluster.
+    pub fn membership(&self) -> &Membership {
+        &self.components.membership
+    }
+
+    /// Returns the interface for replica moves.
+    pub fn moves(&self) -> &Moves {
+        &self.components.moves
     }
 
     /// Grows a topic to `count` partitions, with the new ones on the brokers of `assignment` if
@@ -200,7 +229,7 @@ impl Broker {
 
     /// Returns the guard that every change must pass which can destroy data.
     pub fn guard(&self) -> Guard {
-        let BrokerComponents { router, cluster, replicas, groups, queues, .. } = &*self.components;
+        let DataPath { router, cluster, replicas, groups, queues, .. } = &self.components.data;
         Guard::new(
             Arc::clone(router),
             Arc::clone(cluster),
@@ -217,22 +246,22 @@ impl Broker {
 
     /// Returns the interface for consumer groups.
     pub fn groups(&self) -> &ConsumerGroups {
-        &self.components.groups
+        &self.components.data.groups
     }
 
     /// Returns the interface for transactions.
     pub fn transactions(&self) -> &Arc<Transactions> {
-        &self.components.transactions
+        &self.components.data.transactions
     }
 
     /// Returns the interface for work queues.
     pub fn queues(&self) -> &Queues {
-        &self.components.queues
+        &self.components.data.queues
     }
 
     /// Returns the schema registry.
     pub fn schemas(&self) -> &Schemas {
-        &self.components.schemas
+        &self.components.data.schemas
     }
 
     /// Returns the interface for diagnosing, comparing and repairing replicas.
@@ -247,7 +276,7 @@ impl Broker {
 
     /// Returns the sessions of the mirrors and restores that write to this cluster.
     pub fn copies(&self) -> &Copies {
-        self.components.replicas.copies()
+        self.components.data.replicas.copies()
     }
 
     /// Returns the interface for events, activity and consumer lag.
@@ -257,18 +286,20 @@ impl Broker {
 
     /// Returns the interface for authentication, authorization and quotas.
     pub fn access(&self) -> &Access {
-        &self.components.access
+        &self.components.data.access
     }
 }
 
 impl fmt::Debug for Broker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Broker").field("id", &self.components.router.id()).finish_non_exhaustive()
+        f.debug_struct("Broker")
+            .field("id", &self.components.data.router.id())
+            .finish_non_exhaustive()
     }
 }
 
 impl fmt::Debug for BrokerComponents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Parts").field("id", &self.router.id()).finish_non_exhaustive()
+        f.debug_struct("Parts").field("id", &self.data.router.id()).finish_non_exhaustive()
     }
 }

@@ -3,13 +3,13 @@
 //! Each node measures what it holds: the metadata, its replicas and its coordinators. The metrics
 //! report those figures, and a health check collects them from all nodes.
 
-use crate::cluster::{QUEUE_PARTITIONS_MAX, QUEUES_MAX, open_replicas_max};
+use crate::census::capacity::open_replicas_max;
+use crate::cluster::{QUEUE_PARTITIONS_MAX, QUEUES_MAX};
 use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use crate::{Broker, BrokerComponents};
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
-use server_core::coordinator::limits::Capacity;
-use server_core::coordinator::limits::STATE_BYTES_MAX;
+use server_core::coordinator::limits::{Capacity, STATE_BYTES_MAX};
 use server_core::fan_out::join_all;
 use server_core::metadata::{IMAGE_BYTES_MAX, METADATA_GROUP};
 use server_core::registry::limits::CATALOG_BYTES_MAX;
@@ -141,7 +141,7 @@ impl Broker {
     /// Returns a warning for each limit that is nearly reached on any broker that responds.
     #[boxed]
     pub async fn limit_warnings(&self) -> Vec<String> {
-        let router = &self.components.router;
+        let router = &self.components.data.router;
         let (image, node) = (router.image(), router.node());
         let can_respond =
             |id: &NodeId| *id != router.id() && node.reachable(*id).is_ok() && !node.is_silent(*id);
@@ -157,8 +157,8 @@ impl Broker {
 impl BrokerComponents {
     fn limits(&self) -> Vec<LimitUse> {
         const CLUSTER: &str = "the cluster";
-        let image = self.router.image();
-        let id = self.router.id();
+        let image = self.data.router.image();
+        let id = self.data.router.id();
         let queued_topics = image.queues().flat_map(|queue| queue.topics.keys());
         let queued_topics = queued_topics.filter_map(|topic| image.topic_of(*topic));
         let queued: usize = queued_topics.map(|(_, topic)| topic.partitions.len()).sum();
@@ -176,7 +176,7 @@ impl BrokerComponents {
             LimitUse::new(
                 Limit::SchemaBytes,
                 CLUSTER,
-                self.schemas.memory().bytes,
+                self.data.schemas.memory().bytes,
                 CATALOG_BYTES_MAX,
             ),
             LimitUse::new(Limit::Replicas, &broker, image.replica_count(id), replicas_max),
@@ -189,10 +189,10 @@ impl BrokerComponents {
     }
 
     fn coordinator_limits(&self) -> Vec<LimitUse> {
-        let now_ms = self.cluster.now_ms();
+        let now_ms = self.data.cluster.liveness().now_ms();
         let mut uses = Vec::new();
-        for (group, groups, transactions) in self.groups.local_states() {
-            let name = self.router.name_of(group);
+        for (group, groups, transactions) in self.data.groups.local_states() {
+            let name = self.data.router.name_of(group);
             let (ids_bytes, ids_bytes_max) = transactions.with(|it| it.recent_ids_bytes(now_ms));
             uses.push(LimitUse::new(Limit::TransactionalIdBytes, &name, ids_bytes, ids_bytes_max));
             uses.extend(groups.with_groups(|state| {

@@ -3,7 +3,8 @@
 //!
 //! The operations manual describes each part and the setting that changes its limit.
 
-use super::{Broker, BrokerComponents, Replicas};
+use crate::data_path::DataPath;
+use crate::{Broker, BrokerComponents, Replicas};
 use server_core::memory::REPLICA_BYTES;
 use server_core::producers::ProducerMemoryUsage;
 use storage::MemoryPart;
@@ -12,8 +13,8 @@ impl Broker {
     /// Returns the memory use of each cache and queue of this node. It is cheap enough to call on
     /// every scrape, because it visits each replica once and reads no log entries.
     pub fn memory(&self) -> Vec<MemoryPart> {
-        let BrokerComponents { router, replicas, groups, compaction, replicas_max, .. } =
-            &*self.components;
+        let BrokerComponents { data, compaction, replicas_max, .. } = &*self.components;
+        let DataPath { router, replicas, groups, .. } = data;
         let used = router.node().groups().len() * REPLICA_BYTES;
         let mut memory = replicas.store().memory();
         memory.extend(router.node().memory());
@@ -26,9 +27,9 @@ impl Broker {
         memory.extend(producer_state_memory(replicas));
         memory.extend(replicas.node_memory().parts());
         memory.extend(groups.memory());
-        memory.push(self.components.transactions.memory());
-        memory.extend(self.components.queues.memory());
-        memory.push(self.components.schemas.memory());
+        memory.push(self.components.data.transactions.memory());
+        memory.extend(self.components.data.queues.memory());
+        memory.push(self.components.data.schemas.memory());
         memory.extend(self.components.tiering.memory());
         memory
     }

@@ -1,7 +1,8 @@
 //! The counters and gauges of this node, its logs, its peer connections and its Raft groups,
 //! collected for `/metrics`.
 
-use super::{Broker, BrokerComponents};
+use crate::Broker;
+use crate::data_path::DataPath;
 use raft::{GroupHealth, Role};
 
 /// A snapshot of this node's metrics. Collecting it contacts no other node.
@@ -42,17 +43,17 @@ pub struct Metrics {
 impl Broker {
     /// Returns the size of the database in `state/`.
     pub fn state_bytes(&self) -> u64 {
-        self.components.replicas.store().state().known_file_bytes()
+        self.components.data.replicas.store().state().known_file_bytes()
     }
 
     /// Returns the counters of pipelined replication by the leaders on this node.
     pub fn pipeline_counters(&self) -> raft::PipelineCounters {
-        self.components.router.node().pipeline_counters()
+        self.components.data.router.node().pipeline_counters()
     }
 
     /// Returns a snapshot of this node's metrics.
     pub fn metrics(&self) -> Metrics {
-        let BrokerComponents { router, replicas, cluster, .. } = &*self.components;
+        let DataPath { router, replicas, cluster, .. } = &self.components.data;
         let node = router.node();
         let store = replicas.store();
         let image = router.image();
@@ -63,7 +64,7 @@ impl Broker {
             broken: node.broken().len(),
             damaged: node.damaged().len(),
             disk: store.space(),
-            without_quorum: cluster.groups_without_quorum(),
+            without_quorum: cluster.liveness().groups_without_quorum(),
             lost: 0,
             topics: image.topic_count(),
             partitions: image.topics().map(|(_, topic)| topic.partitions.len()).sum(),

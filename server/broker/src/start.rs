@@ -1,27 +1,28 @@
 //! Ordered startup and shutdown of a broker.
 
-use super::access::{Access, AccessOptions};
-use super::cluster::{
-    Cluster, ClusterBootstrap, ControllerPlanning, NodeStartupOptions, VOTERS_MAX, check_not_halted,
-};
-use super::copies::Copies;
-use super::groups::ConsumerGroups;
-use super::keys::{Indexer, Keys};
-use super::maintenance::{
+use crate::access::AccessOptions;
+use crate::census::Census;
+use crate::cluster::{Cluster, ClusterBootstrap, NodeStartupOptions};
+use crate::controller::Controller;
+use crate::copies::Copies;
+use crate::data_path::DataPath;
+use crate::health::Health;
+use crate::maintenance::{
     Balancer, Compactor, Holds, KeyMemory, Mover, Reconciler, RetentionEnforcer, Scrubber,
     count_records, seal_early,
 };
-use super::monitor::Monitor;
-use super::queues::Queues;
-use super::replicas::{Admission, Replicas};
-use super::routing::{Peers, Router};
-use super::schemas::Schemas;
-use super::service::PeerService;
-use super::tiering::Tiering;
-use super::transactions::Transactions;
-use super::{Broker, BrokerComponents};
+use crate::membership::Membership;
+use crate::monitor::Monitor;
+use crate::moves::Moves;
+use crate::peer_service::PeerService;
+use crate::planner::voters::VOTERS_MAX;
 use crate::repair::recover::finish_replacement;
 use crate::repair::{Repairs, open_metadata};
+use crate::replicas::{Admission, Replicas};
+use crate::routing::{Peers, Router};
+use crate::standing::check_not_halted;
+use crate::tiering::Tiering;
+use crate::{Broker, BrokerComponents};
 use raft::transport::{Endpoint, PeerTls};
 use raft::{ClusterSecret, GroupSpec, Node, NodeId, NodeOptions, Timing};
 use server_core::config::{Bootstrap, InitialMember, LiveConfig};
@@ -162,40 +163,28 @@ impl Broker {
         let registration = Registration { id, http, peer, rack, disk };
         let listeners = options.listeners;
         let initial_state = options.founding;
-        let live = options.live.clone();
-        let planning = ControllerPlanning::new(limits.replicas_max, options.coordinators, live);
-        let cluster = Arc::new(Cluster::new(
-            Arc::clone(&router),
-            Arc::clone(&replicas),
-            metadata,
-            NodeStartupOptions {
-                registration,
-                software,
-                listeners,
-                initial_members: voters,
-                join,
-                initial_state,
-            },
-            planning,
-        ));
-        let components = Arc::new(BrokerComponents::new(
-            router,
-            replicas,
-            cluster,
-            options.access,
-            options.rebalance_delay,
-            &options.live,
-            limits.replicas_max,
-            tasks,
-        ));
-        service.open(&components);
+        let startup = NodeStartupOptions {
+            registration,
+            software,
+            listeners,
+            initial_members: voters,
+            join,
+            initial_state,
+        };
+        let live = &options.live;
+        let cluster = Arc::new(Cluster::new(router, replicas, metadata, startup, live.clone()));
+        let data = DataPath::new(cluster, options.access, options.rebalance_delay, live, &tasks);
+        let components =
+            BrokerComponents::new(data, live, limits.replicas_max, options.coordinators, tasks);
+        let components = Arc::new(components);
+        service.open(Arc::<BrokerComponents>::downgrade(&components));
         components.spawn_tasks(&options.live);
         Ok(Self { components })
     }
 
     /// See [`Node::force_pacing`].
     pub fn force_pacing(&self) {
-        self.components.router.node().force_pacing();
+        self.components.data.router.node().force_pacing();
     }
 
     /// Marks the broker as not ready, and keeps transferring its leaderships away for at least
@@ -203,11 +192,11 @@ impl Broker {
     #[boxed]
     pub async fn drain(&self, at_least: Duration) {
         self.components.monitor.record_shutdown();
-        self.components.cluster.begin_shutdown();
+        self.components.data.cluster.standing().begin_shutdown();
         let deadline = Instant::now() + at_least;
         loop {
-            Box::pin(self.components.cluster.refresh_conditions()).await;
-            self.components.router.node().transfer_leaderships().await;
+            Box::pin(self.components.data.cluster.liveness().refresh_conditions()).await;
+            self.components.data.router.node().transfer_leaderships().await;
             if Instant::now() >= deadline {
                 return;
             }
@@ -221,99 +210,70 @@ impl Broker {
     #[boxed]
     pub async fn shutdown(&self) {
         self.components.monitor.record_shutdown();
-        self.components.cluster.begin_shutdown();
-        self.components.access.flush_audit().await;
+        self.components.data.cluster.standing().begin_shutdown();
+        self.components.data.access.flush_audit().await;
         self.components.tasks.close(TASKS_STOP_TIMEOUT).await;
-        self.components.router.node().shutdown().await;
+        self.components.data.router.node().shutdown().await;
     }
 }
 
 impl BrokerComponents {
-    /// Creates the components that depend on the cluster: access control, consumer groups,
-    /// transactions and monitoring.
-    #[expect(clippy::too_many_arguments, reason = "this is where all parts of a broker meet")]
+    /// Creates the components that administer the data path.
     fn new(
-        router: Arc<Router>,
-        replicas: Arc<Replicas>,
-        cluster: Arc<Cluster>,
-        access: AccessOptions,
-        rebalance_delay: Duration,
+        data: DataPath,
         live: &LiveConfig,
         replicas_max: usize,
+        coordinators: u32,
         tasks: Tasks,
     ) -> Self {
-        let access = Arc::new(Access::new(
-            Arc::clone(&router),
-            Arc::clone(&replicas),
-            Arc::clone(&cluster),
-            access,
-            &tasks,
-        ));
-        let groups = Arc::new(ConsumerGroups::new(
-            Arc::clone(&router),
-            Arc::clone(&replicas),
-            Arc::clone(&cluster),
-            Arc::clone(&access),
-            rebalance_delay,
-            live.clone(),
-            tasks.clone(),
-        ));
-        let queues = Queues::new(
-            Arc::clone(&router),
-            Arc::clone(&replicas),
-            Arc::clone(&cluster),
-            Arc::clone(&groups),
-            tasks.clone(),
-        );
-        let transactions = Arc::new(Transactions::new(
-            Arc::clone(&router),
-            Arc::clone(&replicas),
-            Arc::clone(&cluster),
-            Arc::clone(&groups),
-            live.clone(),
-            tasks.clone(),
-        ));
+        let DataPath { router, replicas, cluster, groups, .. } = &data;
+        let census = Arc::new(Census::new(cluster, replicas_max));
+        let controller = Arc::new(Controller::new(cluster, &census, coordinators));
+        cluster.set_local_controller(Arc::<Controller>::downgrade(&controller));
+        let health = Arc::new(Health::new(cluster, &census, &controller));
         let monitor = Arc::new(Monitor::new(
-            Arc::clone(&router),
-            Arc::clone(&replicas),
-            Arc::clone(&cluster),
-            Arc::clone(&groups),
+            Arc::clone(router),
+            Arc::clone(replicas),
+            Arc::clone(cluster),
+            Arc::clone(&census),
+            Arc::clone(&health),
+            Arc::clone(groups),
             live.clone(),
         ));
         let tiering = Tiering::new(
-            Arc::clone(&router),
-            Arc::clone(&replicas),
-            Arc::clone(&cluster),
+            Arc::clone(router),
+            Arc::clone(replicas),
+            Arc::clone(cluster),
+            Arc::clone(&census),
+            Arc::clone(&controller),
             live.clone(),
         );
         let tiering = Arc::new(tiering);
         let repairs = Repairs::new(
-            Arc::clone(&router),
-            Arc::clone(&replicas),
-            Arc::clone(&cluster),
+            Arc::clone(router),
+            Arc::clone(replicas),
+            Arc::clone(cluster),
+            Arc::clone(&census),
+            Arc::clone(&controller),
             Arc::clone(&tiering),
             tasks.clone(),
         );
         Self {
-            keys: Arc::new(Keys::new(Arc::clone(&router), Arc::clone(&replicas), tasks.clone())),
             compaction: KeyMemory::new(replicas.node_memory().budgets.compaction),
             holds: Arc::new(Holds::new(
-                Arc::clone(&router),
-                Arc::clone(&replicas),
-                Arc::clone(&groups),
+                Arc::clone(router),
+                Arc::clone(replicas),
+                Arc::clone(groups),
             )),
+            membership: Arc::new(Membership::new(cluster, &census, &controller)),
+            moves: Arc::new(Moves::new(cluster, &census)),
+            data,
+            census,
+            controller,
+            health,
             tiering,
             repairs,
-            schemas: Schemas::new(Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster)),
             monitor,
-            access,
-            router,
-            replicas,
-            cluster,
-            groups,
-            transactions,
-            queues,
-
             replicas_max,
             tasks,
         }
@@ -321,55 +281,49 @@ impl BrokerComponents {
 
     /// Starts the background tasks, which run until the broker shuts down.
     fn spawn_tasks(&self, live: &LiveConfig) {
-        let Self { router, replicas, cluster, groups, tasks, .. } = self;
+        let Self { data, tasks, .. } = self;
+        let DataPath { router, replicas, cluster, groups, .. } = data;
         self.monitor.start(tasks);
+        data.spawn_tasks(live, tasks);
+        let membership = || Arc::clone(&self.membership);
+        let controller = || Arc::clone(&self.controller);
         let router = || Arc::clone(router);
         let replicas = || Arc::clone(replicas);
         let cluster = || Arc::clone(cluster);
         let groups = Arc::clone(groups);
-        let transactions = Arc::clone(&self.transactions);
-        tasks.spawn("orphaned transactions", Arc::clone(&transactions).sweep());
-        tasks.spawn("expired tokens", Arc::clone(&self.access).sweep_tokens(live.clone()));
-        tasks.spawn("unfinished copies", replicas().sweep_copies());
-        tasks.spawn("queue leaders", Arc::clone(&self.queues).sweep());
-        tasks.spawn("deleted queues", Arc::clone(&self.queues).clean_up());
+        let transactions = Arc::clone(&data.transactions);
         let reconciler = Reconciler {
             router: router(),
             replicas: replicas(),
             cluster: cluster(),
+            membership: membership(),
             groups,
             transactions,
         };
         tasks.spawn("reconcile", reconciler.run());
-        tasks.spawn("register", cluster().keep_registered());
-        tasks.spawn("floor", cluster().reach_floor());
-        tasks.spawn("standing", cluster().watch_standing());
-        tasks.spawn("generations", cluster().keep_generations());
-        tasks.spawn("settings", cluster().follow_settings());
-        tasks.spawn("mismatches", cluster().log_mismatches());
-        tasks.spawn("check join", cluster().check_join());
-        tasks.spawn("metadata members", cluster().maintain_metadata_group());
-        tasks.spawn("name release", cluster().release_names_periodically());
-        tasks.spawn("automatic moves", cluster().run_automatic_moves());
+        tasks.spawn("register", membership().keep_registered());
+        tasks.spawn("floor", membership().reach_floor());
+        tasks.spawn("generations", membership().keep_generations());
+        tasks.spawn("mismatches", Arc::clone(&self.health).log_mismatches());
+        tasks.spawn("check join", membership().check_join());
+        tasks.spawn("metadata members", membership().maintain_metadata_group());
+        tasks.spawn("name release", controller().release_names_periodically());
+        tasks.spawn("automatic moves", controller().run_automatic_moves());
         self.repairs.start(live.clone());
-        tasks.spawn("liveness", cluster().watch_liveness(tasks.clone()));
-        tasks.spawn("condition", cluster().watch_condition());
-        tasks.spawn("follower leases", replicas().renew_follower_leases());
-        tasks.spawn("schemas", replicas().follow_schemas());
-        tasks.spawn("disk", replicas().watch_disk());
         let tiering = Arc::clone(&self.tiering);
         let balancer =
             Balancer { router: router(), replicas: replicas(), cluster: cluster(), tiering };
         tasks.spawn("balance", balancer.run());
-        tasks.spawn("moves", Mover { router: router(), cluster: cluster() }.run());
+        let (census, moves) = (Arc::clone(&self.census), Arc::clone(&self.moves));
+        tasks.spawn("moves", Mover { router: router(), cluster: cluster(), census, moves }.run());
         tasks.spawn(
             "retention",
             RetentionEnforcer {
                 router: router(),
                 replicas: replicas(),
                 cluster: cluster(),
-                transactions: Arc::clone(&self.transactions),
-                groups: Arc::clone(&self.groups),
+                transactions: Arc::clone(&data.transactions),
+                groups: Arc::clone(&data.groups),
                 holds: Arc::clone(&self.holds),
                 live: live.clone(),
             }
@@ -378,15 +332,13 @@ impl BrokerComponents {
         tasks.spawn("seal early", seal_early(router(), replicas()));
         let scrubber = Scrubber { router: router(), replicas: replicas(), live: live.clone() };
         let (gate, tiering) = (router(), Arc::clone(&self.tiering));
-        let transactions = Arc::clone(&self.transactions);
+        let transactions = Arc::clone(&data.transactions);
         tasks.spawn("tiering", async move {
             gate.await_floor().await;
             tiering.run(&transactions).await;
         });
         tasks.spawn("scrub", scrubber.run(Arc::clone(&self.repairs)));
         tasks.spawn("count records", count_records(replicas()));
-        let indexer = Indexer { router: router(), replicas: replicas(), tasks: tasks.clone() };
-        tasks.spawn("index keys", indexer.run());
         let compactor = Compactor {
             router: router(),
             cluster: cluster(),

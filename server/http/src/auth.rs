@@ -68,7 +68,7 @@ impl RequestPrincipal {
         state: &HttpState,
         name: &TopicName,
     ) -> Result<TopicView, Error> {
-        Ok(self.visible_topic(name, state.broker.cluster().describe(name).await?))
+        Ok(self.visible_topic(name, state.broker.census().describe(name).await?))
     }
 
     /// Describes a consumer group, without the topics that the caller may not describe.

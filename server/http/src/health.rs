@@ -79,7 +79,7 @@ async fn readyz(State(state): State<HttpState>) -> (StatusCode, Json<Readiness>)
     )
 )]
 async fn readyz_caught_up(State(state): State<HttpState>) -> (StatusCode, Json<Readiness>) {
-    readiness(state.broker.cluster().ready_and_caught_up().await)
+    readiness(state.broker.health().ready_and_caught_up().await)
 }
 
 fn readiness(check: Result<(), Vec<Unready>>) -> (StatusCode, Json<Readiness>) {
@@ -147,7 +147,7 @@ async fn ready(state: State<HttpState>) -> Response {
 )]
 async fn metrics(State(state): State<HttpState>) -> Result<Response, Error> {
     // Counting may read records. With a slow disk, the scrape reports the last counts.
-    if !state.broker.cluster().is_disk_slow() {
+    if !state.broker.cluster().liveness().is_disk_slow() {
         state.broker.queues().count_backlogs().await;
     }
     let text = state.metrics.encode();
@@ -161,7 +161,7 @@ async fn metrics(State(state): State<HttpState>) -> Result<Response, Error> {
     responses((status = 200, description = "Metrics", body = String, content_type = "application/openmetrics-text"))
 )]
 async fn metrics_of_partitions(State(state): State<HttpState>) -> Result<Response, Error> {
-    let text = encode_partitions(state.broker.cluster().led_partitions().await);
+    let text = encode_partitions(state.broker.census().led_partitions().await);
     let text = text.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?;
     Ok(with_content_type(OPENMETRICS, text))
 }

@@ -100,10 +100,12 @@ impl Client {
         let cluster = self.broker().cluster();
         let all: Vec<NodeId> = image.brokers().map(|broker| broker.id).collect();
         let alive: Vec<NodeId> =
-            all.iter().copied().filter(|id| cluster.is_responsive(*id)).collect();
+            all.iter().copied().filter(|id| cluster.liveness().is_alive(*id)).collect();
         let is_cut_off = 2 * alive.len() <= all.len();
         let is_listed = |id: &NodeId| {
-            is_cut_off || alive.contains(id) || cluster.has_disconnected_within(*id, grace)
+            is_cut_off
+                || alive.contains(id)
+                || cluster.liveness().has_disconnected_within(*id, grace)
         };
         all.into_iter().filter(is_listed).filter_map(|id| self.address(image, id)).collect()
     }

@@ -26,7 +26,7 @@ pub(super) async fn watch(
     let mut warned_at: Option<Instant> = None;
     loop {
         ticker.tick().await;
-        if let Some(secret) = unsaved.take_if(|_| broker.cluster().all_peers_authenticated()) {
+        if let Some(secret) = unsaved.take_if(|_| broker.membership().all_peers_authenticated()) {
             match storage::wait_for_disk(|| secret.save()) {
                 Ok(()) => {
                     tracing::info!("every peer has proved the cluster secret; it is now saved");
@@ -36,8 +36,8 @@ pub(super) async fn watch(
                 }
             }
         }
-        let unreachable = broker.cluster().unreachable();
-        if let Some(suspicion) = suspicion.take_if(|_| broker.cluster().is_secret_refused()) {
+        let unreachable = broker.membership().unreachable();
+        if let Some(suspicion) = suspicion.take_if(|_| broker.membership().is_secret_refused()) {
             tracing::error!("other nodes reject this node, probably because {suspicion}");
         }
         let is_warning_due = warned_at.is_none_or(|warned_at| warned_at.elapsed() >= WARN_INTERVAL);

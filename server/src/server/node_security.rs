@@ -92,7 +92,7 @@ pub(super) async fn reload_loop(broker: Broker, tls: Arc<Tls>, reload: Arc<Notif
             _ = ticker.tick() => {}
             () = reload.notified() => {}
         }
-        match broker.cluster().reload_certificates().await {
+        match broker.health().reload_certificates().await {
             Ok(true) => {
                 last_error = None;
                 logged.clear();

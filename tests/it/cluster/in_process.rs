@@ -104,7 +104,7 @@ async fn any_broker_creates_produces_and_fetches() {
             assert_eq!(fetched_values(&fetched), ["a", "b", "a", "b", "a", "b"]);
             assert_eq!((fetched.tail.log_start, fetched.tail.high_watermark), (0, 6));
         }
-        let view = cluster.broker(2).cluster().describe(&topic("t")).await.unwrap();
+        let view = cluster.broker(2).census().describe(&topic("t")).await.unwrap();
         let mut leaders: Vec<u64> =
             view.partitions.iter().filter_map(|partition| partition.leader).collect();
         leaders.sort_unstable();
@@ -279,7 +279,7 @@ async fn partitions_are_added_and_spread() {
     broker.cluster().create_topic(new_topic("t", 1, 3), deadline()).await.unwrap();
     let expanded = broker.cluster().add_partitions(&topic("t"), 6, deadline()).await.unwrap();
     assert_eq!(expanded.partitions, 6);
-    let view = broker.cluster().describe(&topic("t")).await.unwrap();
+    let view = broker.census().describe(&topic("t")).await.unwrap();
     let mut preferred: Vec<u64> = view.partitions.iter().map(|p| p.replicas[0]).collect();
     preferred.sort_unstable();
     assert_eq!(preferred, [1, 1, 2, 2, 3, 3]);
@@ -333,18 +333,18 @@ async fn a_stopped_leader_fails_over_and_regains_leadership_after_restart() {
                 .unwrap();
         }
     }
-    let health = cluster.broker(1).cluster().health_report(BLOCKING_AGE_MS).await;
+    let health = cluster.broker(1).health().health_report(BLOCKING_AGE_MS).await;
     assert!(!health.healthy);
     assert_eq!(health.nodes_down, [1]);
     cluster.start_node(0).await;
     cluster.wait_until_ready().await;
     eventually("leadership returns to the preferred replicas", async || {
-        let view = cluster.broker(1).cluster().describe(&topic("t")).await.ok()?;
+        let view = cluster.broker(1).census().describe(&topic("t")).await.ok()?;
         view.partitions.iter().all(|p| p.leader == p.replicas.first().copied()).then_some(())
     })
     .await;
     eventually("healthy", async || {
-        cluster.broker(0).cluster().health_report(BLOCKING_AGE_MS).await.healthy.then_some(())
+        cluster.broker(0).health().health_report(BLOCKING_AGE_MS).await.healthy.then_some(())
     })
     .await;
     cluster.stop().await;
@@ -393,7 +393,7 @@ async fn a_single_node_grows_to_three_and_then_survives_losing_one() {
     cluster.broker(1).replicas().produce(quorum_produce("t", P0, &["x"])).await.unwrap();
     // The cluster can survive the loss of a node only once all three are metadata voters.
     eventually("healthy", async || {
-        cluster.broker(1).cluster().health_report(BLOCKING_AGE_MS).await.healthy.then_some(())
+        cluster.broker(1).health().health_report(BLOCKING_AGE_MS).await.healthy.then_some(())
     })
     .await;
     cluster.stop_node(0).await;
@@ -420,7 +420,7 @@ async fn a_cluster_is_unhealthy_until_all_initial_members_register() {
             (cluster.broker(node).cluster().view().brokers.len() == 2).then_some(())
         })
         .await;
-        let health = cluster.broker(node).cluster().health_report(BLOCKING_AGE_MS).await;
+        let health = cluster.broker(node).health().health_report(BLOCKING_AGE_MS).await;
         assert!(!health.healthy);
         let missing = "node 3 has not registered yet";
         assert!(health.reasons.iter().any(|reason| reason == missing), "{:?}", health.reasons);
@@ -429,7 +429,7 @@ async fn a_cluster_is_unhealthy_until_all_initial_members_register() {
     cluster.wait_until_ready().await;
     for broker in cluster.running() {
         eventually("healthy", async || {
-            broker.cluster().health_report(BLOCKING_AGE_MS).await.healthy.then_some(())
+            broker.health().health_report(BLOCKING_AGE_MS).await.healthy.then_some(())
         })
         .await;
     }
@@ -466,7 +466,7 @@ async fn a_node_with_a_wiped_disk_cannot_rejoin_under_its_old_id() {
     assert!(reason.contains("node 3") && reason.contains("disk"), "{reason}");
     // The other nodes keep working, and neither has accepted the wiped node as the original node 3.
     cluster.broker(0).cluster().create_topic(new_topic("t", 1, 1), deadline()).await.unwrap();
-    assert_eq!(cluster.broker(1).cluster().health_report(BLOCKING_AGE_MS).await.broken, [""; 0]);
+    assert_eq!(cluster.broker(1).health().health_report(BLOCKING_AGE_MS).await.broken, [""; 0]);
     cluster.stop().await;
 }
 

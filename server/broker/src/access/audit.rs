@@ -220,7 +220,7 @@ async fn produce(
     cluster: &Cluster,
     lines: &[Line],
 ) -> Result<(), Error> {
-    cluster.await_caught_up().await;
+    cluster.standing().await_caught_up().await;
     let deadline = Instant::now() + TOPIC_WRITE_TIMEOUT;
     if cluster.metadata().topic(name).is_err() {
         let topic = NewTopic {

@@ -28,9 +28,9 @@ mod quotas;
 mod subjects;
 mod tokens;
 
-use super::cluster::{AccessChange, Change, Cluster};
-use super::replicas::Replicas;
-use super::routing::Router;
+use crate::cluster::{AccessChange, Change, Cluster};
+use crate::replicas::Replicas;
+use crate::routing::Router;
 use audit::{AuditLog, Sink};
 use jiff::Timestamp;
 use logins::Logins;
@@ -247,7 +247,7 @@ impl Access {
         if validate_only {
             return change.command(&image).map(drop);
         }
-        let controller = self.cluster.controller().and_then(|id| image.version_of(id));
+        let controller = self.cluster.liveness().controller().and_then(|id| image.version_of(id));
         if let Some(older) = controller.filter(|it| it.level < QUOTA_MERGE_LEVEL) {
             let message = format!(
                 "the controller runs {}, which can only replace a whole quota; retry once it is \

@@ -78,7 +78,7 @@ impl Access {
     pub(crate) async fn sweep_tokens(self: Arc<Self>, live: LiveConfig) {
         loop {
             live.pause(|config| config.retention_check).await;
-            if self.cluster.controller() != Some(self.router.id()) {
+            if self.cluster.liveness().controller() != Some(self.router.id()) {
                 continue;
             }
             let table = self.table();
@@ -92,8 +92,8 @@ impl Access {
 
     /// Uses the cluster's time, so that one clock that jumps ahead removes no valid token.
     fn has_expired(&self, token: &Token) -> bool {
-        self.cluster.has_compared_clocks()
-            && !token.is_valid_at(self.cluster.now_ms().div_euclid(1000))
+        self.cluster.liveness().has_compared_clocks()
+            && !token.is_valid_at(self.cluster.liveness().now_ms().div_euclid(1000))
     }
 
     async fn set_tokens(

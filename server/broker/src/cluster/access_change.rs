@@ -84,7 +84,7 @@ impl AccessChange {
     }
 
     /// Logs that the change was applied at `revision`.
-    pub(super) fn log_applied(&self, revision: u64) {
+    pub(crate) fn log_applied(&self, revision: u64) {
         match self {
             Self::SetUser { name, change } => {
                 let action = if change.is_some() { "set" } else { "removed" };

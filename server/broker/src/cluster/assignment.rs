@@ -1,11 +1,10 @@
 //! Replica assignments that a client chooses for new partitions.
 
-use super::request::count;
-use crate::planner::requests::REPLICATION_FACTORS;
+use super::count;
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorKind};
-use server_core::metadata::{BrokerState, Image};
+use server_core::metadata::{BrokerState, Image, REPLICATION_FACTORS};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -46,7 +45,7 @@ impl ReplicaAssignment {
         u32::try_from(self.0.first().map_or(0, Vec::len)).unwrap_or(u32::MAX)
     }
 
-    pub(super) fn replicas(&self) -> &[Vec<NodeId>] {
+    pub(crate) fn replicas(&self) -> &[Vec<NodeId>] {
         &self.0
     }
 

@@ -1,11 +1,7 @@
-//! Inter-broker calls for cluster management: registration, metadata changes and broker status.
+//! Inter-broker calls that change the metadata.
 
-use super::access_change::AccessChange;
-use super::assignment::ReplicaAssignment;
-use super::queue_plans::QueueChange;
-use super::request::{Created, NewTopic};
-use crate::planner::requests::MoveRequest;
-use crate::routing::{Call, RetrySafety, declare_call, plain_messages};
+use super::{AccessChange, Created, MoveRequest, NewTopic, QueueChange, ReplicaAssignment};
+use crate::routing::{Call, RetrySafety, plain_messages};
 use protocol::TopicName;
 use raft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -19,11 +15,11 @@ use std::collections::BTreeMap;
 pub(crate) struct Register {
     pub(crate) broker: Registration,
     /// The software version that the broker runs.
-    pub(super) software: Software,
+    pub(crate) software: Software,
     /// The initial members of the cluster, if the broker was started as one of them.
-    pub(super) founders: Vec<NodeId>,
+    pub(crate) founders: Vec<NodeId>,
     /// The broker's addresses for Kafka clients.
-    pub(super) listeners: Listeners,
+    pub(crate) listeners: Listeners,
 }
 
 impl Call for Register {
@@ -145,58 +141,6 @@ pub(crate) struct ChangeResult {
     pub(crate) created: Option<Created>,
 }
 
-/// Requests the status of a broker.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetStatus {
-    /// The groups to report, with their log sizes. `None` requests all groups that the broker
-    /// leads, without sizes.
-    pub(super) groups: Option<Vec<GroupId>>,
-}
-
-impl Call for GetStatus {
-    type Reply = NodeStatus;
-    const KIND: u8 = 18;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-
-    fn is_cancellable(&self) -> bool {
-        true
-    }
-}
-
-/// The status of a broker and its replicas.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct NodeStatus {
-    /// The groups that the broker leads.
-    pub(super) groups: Vec<GroupStatus>,
-    /// Stopped or damaged replicas, with the reason. Set only if all groups were requested.
-    pub(super) broken: Vec<(GroupId, String)>,
-    /// The requested replicas whose logs lost committed entries, with a description of the loss.
-    pub(super) lost: Vec<(GroupId, String)>,
-    /// The broker's wall clock, in milliseconds since the Unix epoch.
-    pub(super) at_ms: i64,
-    /// The broker's limit on open files.
-    pub(super) descriptors: usize,
-}
-
-/// The status of a group, as reported by its leader.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct GroupStatus {
-    pub(super) group: GroupId,
-    pub(super) term: u64,
-    pub(super) log_start: u64,
-    pub(super) high_watermark: u64,
-    /// The in-sync replicas, including the leader.
-    pub(super) in_sync: Vec<NodeId>,
-    pub(super) size_bytes: u64,
-    /// An estimate of how many of those bytes each follower has. Set only if sizes were requested.
-    pub(super) copied_bytes: Vec<(NodeId, u64)>,
-    /// Whether a quorum responds to the leader.
-    pub(crate) has_quorum: bool,
-}
-
 /// Waits until a broker has applied a metadata revision and reconciled its replicas of `groups`
 /// with it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -218,76 +162,4 @@ impl Call for AwaitReconciliation {
     }
 }
 
-/// Requests the log positions of a broker's open replicas of `groups`, whether or not they have a
-/// leader.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetReplicaEnds {
-    pub(super) groups: Vec<GroupId>,
-}
-
-declare_call!(GetReplicaEnds => Vec<ReplicaEnd>, 22, Safe);
-
-/// The log position of a replica.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ReplicaEnd {
-    pub(crate) group: GroupId,
-    /// The term and the index of its last entry.
-    pub(crate) last: (u64, u64),
-    pub(crate) log_start: u64,
-    pub(crate) high_watermark: u64,
-    /// The offset after its last record.
-    pub(crate) end: u64,
-}
-
-/// Queries whether a broker is shutting down, and which of `peers` it can reach.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Probe {
-    pub(super) peers: Vec<NodeId>,
-}
-
-impl Call for Probe {
-    type Reply = ProbeResponse;
-    const KIND: u8 = 29;
-
-    fn retry_safety(&self) -> RetrySafety {
-        RetrySafety::Safe
-    }
-
-    fn is_cancellable(&self) -> bool {
-        true
-    }
-}
-
-/// The response to a [`Probe`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ProbeResponse {
-    /// Whether the broker has begun to shut down, or is about to because its disk failed.
-    pub(super) is_stopping: bool,
-    /// The requested peers that responded to the broker.
-    pub(super) reached: Vec<NodeId>,
-}
-
-plain_messages!(Probe, ProbeResponse);
-plain_messages!(
-    Register,
-    Change,
-    ChangeResult,
-    GetStatus,
-    NodeStatus,
-    AwaitReconciliation,
-    GetReplicaEnds,
-    Vec<ReplicaEnd>
-);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use storage::codec::encode;
-
-    #[test]
-    fn the_probe_messages_keep_their_encoding() {
-        assert_eq!(encode(&Probe { peers: vec![NodeId(2), NodeId(3)] })[..], [1, 2, 2, 3]);
-        let response = ProbeResponse { is_stopping: true, reached: vec![NodeId(3)] };
-        assert_eq!(encode(&response)[..], [1, 1, 1, 3]);
-    }
-}
+plain_messages!(Register, Change, ChangeResult, AwaitReconciliation);

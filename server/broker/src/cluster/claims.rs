@@ -1,8 +1,6 @@
 //! Claims, releases and promotes the topics that mirrors and restores write.
 
-use super::Cluster;
-use super::calls::Change;
-use super::request::{Created, NewTopic};
+use super::{Change, Cluster, Created, NewTopic};
 use crate::copies::{TIMEOUT_MAX, TIMEOUT_MIN};
 use protocol::api::{Claim, ClaimTarget, CopyState, ORIGIN_EPOCHS_MAX, TopicSummary};
 use protocol::{PARTITIONS_MAX, TopicName};
@@ -45,7 +43,7 @@ impl Cluster {
             }
         };
         let topic = self.topic_with_id(name, id)?;
-        let expected = self.image().origins().get(id).map(|it| (it.session, it.state));
+        let expected = self.router.image().origins().get(id).map(|it| (it.session, it.state));
         let conflict =
             |reason: &str| Err(Error::new(ErrorKind::IllegalState, format!("{name} {reason}")));
         match expected {

@@ -32,7 +32,7 @@ impl From<SettingView> for DeclaredSetting {
 }
 
 /// Applies the notes of `settings` to their `views`, and adds the settings that have no effect.
-pub(super) fn as_declared(settings: &Settings, views: Vec<SettingView>) -> Vec<DeclaredSetting> {
+pub(crate) fn as_declared(settings: &Settings, views: Vec<SettingView>) -> Vec<DeclaredSetting> {
     let mut rows: Vec<DeclaredSetting> = views.into_iter().map(DeclaredSetting::from).collect();
     for row in rows.iter_mut().filter(|row| settings.is_inherited(&row.view.name)) {
         row.source = SettingSource::Cluster;

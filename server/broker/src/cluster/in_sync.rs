@@ -46,7 +46,7 @@ plain_messages!(GetInSync, BrokersByGroup);
 /// The replicas that were out of sync in the last report. It has at most one entry per partition of
 /// the cluster.
 #[derive(Debug, Default)]
-pub(super) struct LaggingReplicas(Mutex<BrokersByGroup>);
+pub(crate) struct LaggingReplicas(Mutex<BrokersByGroup>);
 
 impl Cluster {
     /// Returns the in-sync replicas of each partition that has a leader in `leaders`, in the order
@@ -66,7 +66,7 @@ impl Cluster {
         let reported: BrokersByGroup =
             join_all(reports).await.into_iter().flatten().flatten().collect();
 
-        let image = self.image();
+        let image = self.router.image();
         let mut lagging = self.lagging.0.lock();
         lagging.retain(|group, _| image.placement(*group).is_some());
         let mut in_sync = BrokersByGroup::new();
@@ -77,7 +77,8 @@ impl Cluster {
                     return reported.contains(node);
                 }
                 let lagged = lagging.get(group).is_some_and(|nodes| nodes.contains(node));
-                !self.is_stalled(*node) && (node == leader || (!lagged && self.is_alive(*node)))
+                !self.liveness.is_stalled(*node)
+                    && (node == leader || (!lagged && self.liveness.is_alive(*node)))
             };
             let (synced, behind): (Vec<_>, Vec<_>) = replicas.iter().copied().partition(is_in_sync);
             if behind.is_empty() {
@@ -113,10 +114,10 @@ impl Cluster {
             let is_empty = group.watermark().high_watermark.get() == 0;
             let in_sync = followers.iter().filter(|follower| {
                 follower.in_sync
-                    || (is_empty && follower.voter && self.is_alive(follower.member.node))
+                    || (is_empty && follower.voter && self.liveness.is_alive(follower.member.node))
             });
             let nodes = in_sync.map(|follower| follower.member.node).chain([self.router.id()]);
-            Some((*id, nodes.filter(|node| !self.is_stalled(*node)).collect()))
+            Some((*id, nodes.filter(|node| !self.liveness.is_stalled(*node)).collect()))
         };
         groups.iter().filter_map(group_in_sync).collect()
     }

@@ -1,36 +1,15 @@
-//! Cluster administration: brokers, topics and health, available from any node.
+//! The cluster's metadata, and the requests that change it, from any node.
 //!
 //! ```text
 //!   Cluster ── topics, settings, views ── served from this node's copy of the metadata
-//!     ├── changes ── planned and proposed by the controller, then awaited on every broker
-//!     │     ├── topic_plans, assignment ── new topics, partitions and settings
-//!     │     ├── single_replicas ── the requests that keep a topic from growing with the cluster
-//!     │     └── capacity ── the limit that open files put on replicas
+//!     ├── changes ── sent to the controller, then awaited on every broker
+//!     │     └── calls, request, assignment, access_change, move_request, queue_plans, plan
+//!     ├── settings, declared ── validation, defaults and spellings of settings
+//!     ├── readiness ── whether this node can serve requests
 //!     ├── freshness ── checks that the local metadata is not stale
-//!     ├── snapshots ── the brokers, disks and logs, as input for the planner
 //!     ├── claims ── topics that mirrors and restores write
-//!     ├── moves ── starts, lists and cancels replica moves
-//!     ├── membership ── registers this node, bootstraps the cluster, chooses the metadata voters
 //!     ├── listeners ── matches Kafka listeners whose names differ between brokers
-//!     ├── mismatches ── settings that must agree between brokers, but do not
-//!     ├── automatic_moves ── runs the planner on the controller, and starts its moves
-//!     ├── differences ── reports and keeps replicas that differ
-//!     ├── redundancy ── warnings about placements, and predictions of failures
-//!     ├── safety ── whether a broker can be stopped
-//!     ├── certificates ── the TLS files of every broker, and whether new ones are safe to load
-//!     ├── restart ── whether this node has caught up after a start, and when it may stop
-//!     ├── probe ── fresh evidence of which brokers are up
-//!     ├── recreation ── empty coordinators in place of lost ones
-//!     ├── halt ── stops a node that would begin or continue a second history
-//!     ├── log_ends ── the positions of replicas, with or without a leader
-//!     ├── liveness ── which brokers respond, and whether the controller has a quorum
-//!     ├── condition ── which brokers are stopping, stalled or starved
 //!     ├── in_sync ── the in-sync replicas of partitions, from their leaders
-//!     ├── clocks ── the skew-tolerant time for time-based deletion
-//!     ├── status ── the state of every replica, gathered from all brokers
-//!     ├── health ── the health report
-//!     │     └── blocked ── partitions that an old open transaction blocks
-//!     ├── inventory ── all topics with their offsets, for backups and mirrors
 //!     └── producer_ids ── unique IDs for idempotent producers
 //! ```
 //!
@@ -40,124 +19,78 @@
 
 mod access_change;
 mod assignment;
-mod automatic_moves;
-mod blocked;
 mod calls;
-mod capacity;
-mod certificates;
 mod changes;
 mod claims;
-mod clocks;
-mod condition;
 mod declared;
-mod differences;
-mod event_clock;
-mod floor;
 mod freshness;
-mod generations;
-mod halt;
-mod health;
 mod in_sync;
-mod inventory;
-mod listeners;
-mod liveness;
-mod log_ends;
-mod membership;
-mod mismatches;
-mod moves;
-mod name_release;
+pub(crate) mod listeners;
+mod move_request;
 mod plan;
-mod probe;
 mod producer_ids;
 mod queue_plans;
-mod recreation;
-mod redundancy;
+mod readiness;
 mod request;
-mod restart;
-mod safety;
-mod single_replicas;
-mod snapshots;
-mod status;
-mod tier_probe;
-mod topic_plans;
+mod settings;
 
-pub use crate::planner::requests::{MoveRequest, PartitionMove, REPLICATION_FACTORS};
-pub(super) use crate::planner::voters::VOTERS_MAX;
-pub(super) use access_change::AccessChange;
+pub(crate) use access_change::AccessChange;
 pub use assignment::ReplicaAssignment;
-pub use blocked::BLOCKING_AGE_MS;
-pub(super) use blocked::GetBlockers;
-pub(super) use calls::{
-    AwaitReconciliation, Change, GetReplicaEnds, GetStatus, Probe, Register, ReplicaEnd,
-};
-pub(super) use capacity::open_replicas_max;
-pub use capacity::{connections_max, descriptor_limit};
-pub(super) use certificates::{CheckTlsFiles, GetCertificates};
-pub(super) use condition::GetCondition;
+pub(crate) use calls::{AwaitReconciliation, Change, ChangeResult, Register};
+pub(crate) use changes::LocalController;
 pub use declared::{DeclaredSetting, SettingSource};
-pub(super) use differences::{
-    GetDifferences, GetDistrusted, METADATA_LOG, difference_view, move_obstacle,
-};
-pub(super) use floor::RollCall;
-pub use halt::release_unused_directory;
-pub(super) use halt::{GetForks, Halt, check_not_halted};
-pub(super) use in_sync::GetInSync;
-pub use membership::{Unready, UnreadyPart};
-pub(super) use mismatches::GetSharedSettings;
-pub(super) use name_release::ConfirmDeletions;
+pub(crate) use in_sync::GetInSync;
+pub use move_request::{MoveRequest, PartitionMove};
+pub(crate) use plan::Plan;
 pub use queue_plans::QUEUE_TOPICS_MAX;
-pub(super) use queue_plans::{QUEUE_PARTITIONS_MAX, QUEUES_MAX, QueueChange, QueueOffsets};
-pub(super) use recreation::RecreateCoordinators;
-pub(super) use redundancy::GetObstacles;
+pub(crate) use queue_plans::{QUEUE_PARTITIONS_MAX, QUEUES_MAX, QueueChange, QueueOffsets};
+pub(crate) use readiness::NOT_CAUGHT_UP;
+pub use readiness::{Unready, UnreadyPart};
+pub(crate) use request::count;
 pub use request::{Created, NewTopic};
-pub(super) use snapshots::{GetDisk, MEASURE_TIMEOUT};
-pub use status::LedPartition;
-pub(super) use status::{ClusterStatusReports, Diagnoses};
-pub(super) use tier_probe::{ReadProbe, has_tiered_topic, marker_path};
+pub(crate) use settings::{
+    check_growth, check_partitions, check_registry, cluster_settings, topic_changes,
+    topic_settings, with_defaults,
+};
 
-use super::planner::History;
-use super::replicas::Replicas;
-use super::routing::Router;
+use crate::liveness::Liveness;
+use crate::replicas::Replicas;
 use crate::routing::ConfirmedImage;
+use crate::routing::Router;
+use crate::standing::Standing;
 use in_sync::LaggingReplicas;
-use liveness::Liveness;
 use parking_lot::Mutex;
 use protocol::TopicName;
 use protocol::api::{BrokerView, ClusterView, SettingView, TopicSummary};
 use protocol::levels::{DECLARED_SETTINGS_LEVEL, GROWTH_CHECK_LEVEL};
-use raft::{Group, GroupHealth, NodeId};
+use raft::{Group, NodeId};
 use server_core::config::{Config, LiveConfig};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Image, Listeners, Registration, Settings, Software, Topic};
-use server_core::security::{Password, Tls, UserName};
+use server_core::security::{Password, UserName};
 use server_core::tasks::boxed;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock, Weak};
 use thread_safe::ThreadSafe;
-use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-/// This node's interface to the cluster's metadata and administration.
+/// This node's copy of the cluster's metadata, and the requests that change it.
 #[derive(ThreadSafe)]
 pub struct Cluster {
     router: Arc<Router>,
     replicas: Arc<Replicas>,
     /// The Raft group of the metadata.
     metadata: Group,
-    startup: NodeStartupOptions,
-    planning: ControllerPlanning,
-    liveness: Liveness,
-    conditions: condition::Conditions,
-    diagnoses: OnceLock<Weak<dyn Diagnoses>>,
+    standing: Arc<Standing>,
+    liveness: Arc<Liveness>,
+    startup: Arc<NodeStartupOptions>,
+    live: LiveConfig,
+    local_controller: OnceLock<Weak<dyn LocalController>>,
     lagging: LaggingReplicas,
-    membership: NodeMembershipState,
     /// The unused producer IDs of the most recently reserved block.
     producer_ids: Mutex<Range<i64>>,
-    /// The TLS files of a secured node.
-    tls: OnceLock<Arc<Tls>>,
 }
 
 /// The state of the metadata group's replicas.
@@ -176,19 +109,19 @@ pub struct MetadataQuorum {
 }
 
 /// The identity and bootstrap options with which this node was started.
-pub(super) struct NodeStartupOptions {
+pub(crate) struct NodeStartupOptions {
     /// The registration that this node sends to the controller.
-    pub(super) registration: Registration,
+    pub(crate) registration: Registration,
     /// The software version that this node runs.
-    pub(super) software: Software,
+    pub(crate) software: Software,
     /// This node's addresses for Kafka clients.
-    pub(super) listeners: Listeners,
+    pub(crate) listeners: Listeners,
     /// The initial members of the cluster, if this node is one of them.
-    pub(super) initial_members: Vec<NodeId>,
+    pub(crate) initial_members: Vec<NodeId>,
     /// The peer addresses given with `--join`, if any.
-    pub(super) join: Vec<String>,
+    pub(crate) join: Vec<String>,
     /// The initial state to use if this node bootstraps the cluster.
-    pub(super) initial_state: ClusterBootstrap,
+    pub(crate) initial_state: ClusterBootstrap,
 }
 
 /// The initial state of a newly bootstrapped cluster.
@@ -216,98 +149,76 @@ impl ClusterBootstrap {
     }
 }
 
-/// The settings and the lock that this node uses to plan changes while it is the controller.
-pub(super) struct ControllerPlanning {
-    /// The maximum number of replicas per broker.
-    pub(super) replicas_max: usize,
-    /// The number of consumer group coordinators to create.
-    pub(super) coordinators: u32,
-    /// The settings that can change at run time.
-    pub(super) live: LiveConfig,
-    /// Held while a change is planned and proposed.
-    change_lock: Semaphore,
-    /// The start of the current interval between balance checks.
-    balanced_at: Mutex<Instant>,
-    history: Mutex<History>,
-    /// The obstacles of the last plan. Empty unless this node is the controller.
-    obstacles: Mutex<Vec<String>>,
-    /// Allows one prediction at a time, because each measures every log.
-    prediction_lock: Semaphore,
-}
-
-/// This node's membership state.
-struct NodeMembershipState {
-    /// Whether this node has applied all metadata that was committed before it started. Until then,
-    /// an object that it does not know may still exist.
-    caught_up: watch::Sender<bool>,
-    /// Whether the replicas on this node have caught up with their leaders since it started.
-    replica_catch_up: restart::CatchUp,
-    /// The reason why the cluster rejects this node, if it does.
-    rejection: watch::Sender<Option<String>>,
-    /// The reason why this node must stop at once and stay stopped, if it must.
-    halt: OnceLock<String>,
-    /// Cancelled when this node begins to shut down. It keeps serving, but reports that it is not
-    /// ready.
-    stopping: CancellationToken,
-}
-
-impl ControllerPlanning {
-    pub(super) fn new(replicas_max: usize, coordinators: u32, live: LiveConfig) -> Self {
-        let balanced_at = Instant::now().into();
-        Self {
-            replicas_max,
-            coordinators,
-            live,
-            change_lock: Semaphore::new(1),
-            balanced_at,
-            history: Mutex::default(),
-            obstacles: Mutex::default(),
-            prediction_lock: Semaphore::new(1),
-        }
-    }
-}
-
 impl Cluster {
-    pub(super) fn new(
+    pub(crate) fn new(
         router: Arc<Router>,
         replicas: Arc<Replicas>,
         metadata: Group,
         startup: NodeStartupOptions,
-        planning: ControllerPlanning,
+        live: LiveConfig,
     ) -> Self {
-        let membership = NodeMembershipState {
-            caught_up: watch::Sender::new(false),
-            replica_catch_up: restart::CatchUp::new(),
-            rejection: watch::Sender::new(None),
-            halt: OnceLock::new(),
-            stopping: CancellationToken::new(),
-        };
+        let standing = Arc::new(Standing::new(
+            Arc::clone(&router),
+            Arc::clone(&replicas),
+            metadata.clone(),
+            startup.initial_members.clone(),
+        ));
+        let liveness = Arc::new(Liveness::new(
+            Arc::clone(&router),
+            Arc::clone(&replicas),
+            metadata.clone(),
+            Arc::clone(&standing),
+        ));
         Self {
-            diagnoses: OnceLock::new(),
             router,
             replicas,
             metadata,
-            startup,
-            planning,
-            liveness: Liveness::default(),
-            conditions: condition::Conditions::default(),
+            standing,
+            liveness,
+            startup: Arc::new(startup),
+            live,
+            local_controller: OnceLock::new(),
             lagging: LaggingReplicas::default(),
-            membership,
             producer_ids: Mutex::new(0..0),
-            tls: OnceLock::new(),
         }
+    }
+
+    /// Returns which brokers are up, and what time it is on their clocks.
+    pub fn liveness(&self) -> &Arc<Liveness> {
+        &self.liveness
+    }
+
+    /// Returns whether this node has caught up with its cluster, and may go on.
+    pub fn standing(&self) -> &Arc<Standing> {
+        &self.standing
+    }
+
+    pub(crate) fn router(&self) -> &Arc<Router> {
+        &self.router
+    }
+
+    pub(crate) fn replicas(&self) -> &Arc<Replicas> {
+        &self.replicas
+    }
+
+    pub(crate) fn metadata_group(&self) -> &Group {
+        &self.metadata
+    }
+
+    pub(crate) fn startup(&self) -> &Arc<NodeStartupOptions> {
+        &self.startup
     }
 
     /// Returns this node's view of the cluster and its brokers.
     pub fn view(&self) -> ClusterView {
-        let image = self.image();
+        let image = self.router.image();
         let view = |broker: &Registration| BrokerView {
             id: broker.id.0,
             http: broker.http.clone(),
             kafka: image.listeners_of(broker.id).map_or_default(listeners::configured),
             peer: broker.peer.clone(),
             rack: broker.rack.clone(),
-            alive: self.is_alive(broker.id),
+            alive: self.liveness.is_alive(broker.id),
             state: image.state_of(broker.id).name().to_owned(),
             replicas: image.replica_count(broker.id),
             version: image.version_of(broker.id).map(|software| software.version.clone()),
@@ -316,39 +227,10 @@ impl Cluster {
         ClusterView {
             cluster_id: image.cluster(),
             node: self.router.id().0,
-            controller: self.controller().map(|controller| controller.0),
+            controller: self.liveness.controller().map(|controller| controller.0),
             feature_level: image.software().level,
             brokers: image.brokers().map(view).collect(),
         }
-    }
-
-    /// Describes each currently unreachable node, with the address that was tried and the error.
-    pub fn unreachable(&self) -> Vec<String> {
-        let describe = |(node, reason)| match node {
-            NodeId::WHOEVER => format!("the cluster to join ({reason})"),
-            node => format!("node {node} ({reason})"),
-        };
-        self.unreachable_peers().into_iter().map(describe).collect()
-    }
-
-    /// Returns whether a peer is unreachable because it does not accept this node's cluster secret.
-    pub fn is_secret_refused(&self) -> bool {
-        self.unreachable_peers().iter().any(|(node, _)| self.router.node().refuses_secret(*node))
-    }
-
-    fn unreachable_peers(&self) -> Vec<(NodeId, String)> {
-        let image = self.image();
-        let has_joined = image.broker(self.router.id()).is_some();
-        let removed: Vec<NodeId> = image.removed().collect();
-        let failures = self.router.node().unreachable().into_iter();
-        let failures = failures.filter(|(node, _)| !removed.contains(node));
-        failures.filter(|(node, _)| !has_joined || *node != NodeId::WHOEVER).collect()
-    }
-
-    /// Returns whether this node has peers and all of them have authenticated with the cluster
-    /// secret since it started.
-    pub fn all_peers_authenticated(&self) -> bool {
-        self.router.node().all_peers_authenticated()
     }
 
     /// Returns the ID of this node.
@@ -358,42 +240,42 @@ impl Cluster {
 
     /// Returns this node's current copy of the metadata.
     pub fn metadata(&self) -> Arc<Image> {
-        self.image()
+        self.router.image()
     }
 
     /// Returns the address of a broker's HTTP interface.
     pub fn http_address(&self, node: NodeId) -> Option<String> {
-        self.image().broker(node).map(|broker| broker.http.clone())
+        self.router.image().broker(node).map(|broker| broker.http.clone())
     }
 
     /// Returns all topics. Fails until this node has caught up with the metadata.
     pub fn topics(&self) -> Result<Vec<TopicSummary>, Error> {
         self.check_caught_up()?;
-        Ok(self.image().topics().map(|(name, topic)| summary(name, topic)).collect())
+        Ok(self.router.image().topics().map(|(name, topic)| summary(name, topic)).collect())
     }
 
     /// Returns the summary of a topic.
     pub fn topic(&self, name: &TopicName) -> Result<TopicSummary, Error> {
-        Ok(summary(name, self.image().topic(name)?))
+        Ok(summary(name, self.router.image().topic(name)?))
     }
 
     /// Returns the settings of a topic.
     pub fn settings(&self, name: &TopicName) -> Result<Vec<SettingView>, Error> {
-        let image = self.image();
+        let image = self.router.image();
         Ok(self.setting_views(&image, image.topic(name)?))
     }
 
     /// Returns the settings of a topic as Kafka reports them.
     pub fn declared_settings(&self, name: &TopicName) -> Result<Vec<DeclaredSetting>, Error> {
-        let image = self.image();
+        let image = self.router.image();
         let topic = image.topic(name)?;
         Ok(declared::as_declared(&topic.settings, self.setting_views(&image, topic)))
     }
 
-    fn setting_views(&self, image: &Image, topic: &Topic) -> Vec<SettingView> {
+    pub(crate) fn setting_views(&self, image: &Image, topic: &Topic) -> Vec<SettingView> {
         // Ignore invalid defaults here, because resetting a setting reports them.
-        let defaults = topic_plans::cluster_defaults(image, &self.config(), topic);
-        status::setting_views(&topic.settings, &defaults.unwrap_or_default())
+        let defaults = settings::cluster_defaults(image, &self.config(), topic);
+        settings::setting_views(&topic.settings, &defaults.unwrap_or_default())
     }
 
     /// Returns the settings that a topic would have after `changes`.
@@ -402,13 +284,14 @@ impl Cluster {
         topic: &Topic,
         changes: &BTreeMap<String, Option<String>>,
     ) -> Result<Settings, Error> {
-        let changes = topic_plans::stored_changes(&self.image(), &self.config(), topic, changes)?;
+        let changes =
+            settings::stored_changes(&self.router.image(), &self.config(), topic, changes)?;
         Ok(topic.settings.with(&changes))
     }
 
     /// Returns the metadata of a topic.
     pub fn lookup(&self, name: &TopicName) -> Result<Arc<Topic>, Error> {
-        self.image().topic(name).cloned()
+        self.router.image().topic(name).cloned()
     }
 
     /// Returns a retriable error to send in place of the not-found `error` if this node has not
@@ -420,7 +303,7 @@ impl Cluster {
 
     /// Returns the cluster-wide settings that can change at run time.
     pub fn live_settings(&self) -> Vec<SettingView> {
-        self.planning.live.views()
+        self.live.views()
     }
 
     /// Validates changes of the cluster-wide settings against this node's metadata, and returns the
@@ -429,15 +312,15 @@ impl Cluster {
         &self,
         changes: &BTreeMap<String, Option<String>>,
     ) -> Result<Config, Error> {
-        let image = self.image();
+        let image = self.router.image();
         let mut settings = image.settings().clone();
-        for (name, value) in topic_plans::cluster_settings(&image, changes)? {
+        for (name, value) in cluster_settings(&image, changes)? {
             match value {
                 Some(value) => settings.insert(name, value),
                 None => settings.remove(&name),
             };
         }
-        Ok(self.planning.live.with_cluster(&settings))
+        Ok(self.live.with_cluster(&settings))
     }
 
     /// Sets (`Some`) cluster-wide settings, or resets (`None`) them to each broker's own
@@ -448,25 +331,25 @@ impl Cluster {
         changes: BTreeMap<String, Option<String>>,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let changes = topic_plans::cluster_settings(&self.image(), &changes).unwrap_or(changes);
+        let changes = cluster_settings(&self.router.image(), &changes).unwrap_or(changes);
         self.change_and_propagate(Change::AlterCluster(changes), deadline).await?;
-        self.planning.live.set_cluster(self.image().settings());
+        self.live.set_cluster(self.router.image().settings());
         Ok(())
     }
 
     /// Returns this node's configuration with the cluster-wide settings of `image`.
     pub(crate) fn config_of(&self, image: &ConfirmedImage) -> Config {
-        self.planning.live.with_cluster(image.settings())
+        self.live.with_cluster(image.settings())
     }
 
     /// Applies the cluster-wide settings to this node whenever they change. Runs for the lifetime
     /// of the broker.
     pub(crate) async fn follow_settings(self: Arc<Self>) {
         let mut images = self.router.images();
-        let mut live_changes = self.planning.live.subscribe();
+        let mut live_changes = self.live.subscribe();
         loop {
             let settings = images.borrow_and_update().settings().clone();
-            self.planning.live.set_cluster(&settings);
+            self.live.set_cluster(&settings);
             let rate = live_changes.borrow_and_update().move_bytes_per_second;
             self.router.node().set_catch_up_bytes_per_second(rate);
             tokio::select! {
@@ -487,7 +370,7 @@ impl Cluster {
 
     /// Returns this node's current configuration.
     pub fn config(&self) -> Arc<Config> {
-        self.planning.live.current()
+        self.live.current()
     }
 
     /// Creates a topic, and waits until every partition has a leader or the deadline passes.
@@ -508,11 +391,10 @@ impl Cluster {
         assignment: Option<ReplicaAssignment>,
         deadline: Instant,
     ) -> Result<Created, Error> {
-        let image = self.image();
+        let image = self.router.image();
         if !image.has_level(DECLARED_SETTINGS_LEVEL) {
             // A controller of an older version may not know every setting that has no effect.
-            topic.config =
-                topic_plans::topic_settings(&image, &topic.config).unwrap_or(topic.config);
+            topic.config = topic_settings(&image, &topic.config).unwrap_or(topic.config);
         }
         let change = match assignment {
             Some(assignment) => {
@@ -547,10 +429,10 @@ impl Cluster {
         changes: BTreeMap<String, Option<String>>,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let (image, name, given) = (self.image(), name.clone(), changes);
+        let (image, name, given) = (self.router.image(), name.clone(), changes);
         // Resolve the resets here, so that they have the values that this node's guard has judged.
-        let changes = topic_plans::topic_changes(&image, &self.config(), &name, &given)
-            .unwrap_or_else(|_| given.clone());
+        let changes =
+            topic_changes(&image, &self.config(), &name, &given).unwrap_or_else(|_| given.clone());
         let change = if image.has_level(DECLARED_SETTINGS_LEVEL) {
             Change::DeclareSettings { name, changes, given }
         } else {
@@ -565,12 +447,12 @@ impl Cluster {
         name: &TopicName,
         changes: &BTreeMap<String, Option<String>>,
     ) -> Result<(), Error> {
-        topic_plans::topic_changes(&self.image(), &self.config(), name, changes).map(drop)
+        topic_changes(&self.router.image(), &self.config(), name, changes).map(drop)
     }
 
     /// Validates the growth of a topic against this node's metadata, and changes nothing.
     pub fn check_growth(&self, name: &TopicName, count: u32) -> Result<(), Error> {
-        topic_plans::check_growth(&self.image(), name, count)
+        check_growth(&self.router.image(), name, count)
     }
 
     /// Fails if the controller could not place the partitions that a topic gains, and changes
@@ -583,7 +465,7 @@ impl Cluster {
         assignment: Option<ReplicaAssignment>,
         deadline: Instant,
     ) -> Result<(), Error> {
-        if !self.image().has_level(GROWTH_CHECK_LEVEL) {
+        if !self.router.image().has_level(GROWTH_CHECK_LEVEL) {
             return Ok(());
         }
         let check = Change::CheckGrowth { name: name.clone(), count, assignment };
@@ -595,16 +477,10 @@ impl Cluster {
         &self,
         requested: &BTreeMap<String, String>,
     ) -> Result<Vec<DeclaredSetting>, Error> {
-        let (image, config) = (self.image(), self.config());
-        let settings = Settings::of(topic_plans::with_defaults(&image, &config, requested)?);
-        let defaults = topic_plans::topic_settings(&image, &config.new_topic_settings.0)?;
-        Ok(declared::as_declared(&settings, status::setting_views(&settings, &defaults)))
-    }
-
-    /// Returns the replication factor of a new topic that specifies none.
-    pub fn default_replication_factor(&self) -> u32 {
-        let image = self.image();
-        topic_plans::default_replication_factor(self.snapshot(&image).broker_count(&image))
+        let (image, config) = (self.router.image(), self.config());
+        let settings = Settings::of(with_defaults(&image, &config, requested)?);
+        let defaults = topic_settings(&image, &config.new_topic_settings.0)?;
+        Ok(declared::as_declared(&settings, settings::setting_views(&settings, &defaults)))
     }
 
     /// Grows a topic to `count` partitions.
@@ -630,7 +506,7 @@ impl Cluster {
     ) -> Result<TopicSummary, Error> {
         let change = match assignment {
             Some(assignment) => {
-                let image = self.image();
+                let image = self.router.image();
                 let topic = image.topic(name)?;
                 assignment.check(
                     &image,
@@ -643,26 +519,6 @@ impl Cluster {
         };
         self.change_and_propagate(change, deadline).await?;
         self.topic(name)
-    }
-
-    /// Returns the log fault and the reason if the local metadata replica has stopped. The node can
-    /// then no longer follow its cluster.
-    pub fn metadata_failure(&self) -> Option<(Option<raft::Fault>, String)> {
-        match self.metadata.health() {
-            GroupHealth::Broken(reason) => Some((self.metadata.fault(), reason)),
-            GroupHealth::Running => None,
-        }
-    }
-
-    /// Waits until the cluster rejects this node, and returns the reason. Never returns otherwise.
-    #[boxed]
-    pub async fn await_rejection(&self) -> String {
-        let mut rejection = self.membership.rejection.subscribe();
-        let reason = rejection.wait_for(Option::is_some).await.map(|reason| reason.clone());
-        match reason {
-            Ok(Some(reason)) => reason,
-            Ok(None) | Err(_) => std::future::pending().await,
-        }
     }
 
     /// Returns this node's view of the metadata group's replicas.
@@ -680,7 +536,7 @@ impl Cluster {
         let with_position =
             |nodes: Vec<NodeId>| nodes.into_iter().map(|node| (node, position(node))).collect();
         MetadataQuorum {
-            leader: self.controller(),
+            leader: self.liveness.controller(),
             term: watermark.term.get(),
             committed: watermark.applied.map_or(0, raft::Index::get),
             voters: with_position(voters),
@@ -688,48 +544,25 @@ impl Cluster {
         }
     }
 
-    /// Returns whether `broker` responds. Always true for this broker.
-    pub fn is_responsive(&self, broker: NodeId) -> bool {
-        self.is_alive(broker)
-    }
-
-    /// Marks this node as not ready, so that clients move to other nodes.
-    pub(super) fn begin_shutdown(&self) {
-        self.membership.stopping.cancel();
-    }
-
-    /// Waits until this node has caught up with the metadata since it started.
-    pub(crate) async fn caught_up(&self) {
-        drop(self.membership.caught_up.subscribe().wait_for(|is_done| *is_done).await);
-    }
-
     /// Fails if this node has not caught up with the metadata since it started.
     pub fn check_caught_up(&self) -> Result<(), Error> {
-        if *self.membership.caught_up.borrow() {
+        if self.standing.is_caught_up() {
             return Ok(());
         }
         let summary = "this node has not loaded the cluster metadata yet";
-        let message = match self.controller() {
+        let message = match self.liveness.controller() {
             Some(_) => format!("{summary}; retry"),
-            None => format!("{summary}, because {}", self.describe_quorum_loss(&self.image())),
+            None => format!(
+                "{summary}, because {}",
+                self.liveness.describe_quorum_loss(&self.router.image())
+            ),
         };
         Err(Error::new(ErrorKind::NotReady, message))
-    }
-
-    /// Waits until this node has applied all metadata that was committed before it started.
-    pub(crate) async fn await_caught_up(&self) {
-        let mut caught_up = self.membership.caught_up.subscribe();
-        // This cannot fail, because `self` owns the sender.
-        drop(caught_up.wait_for(|is_caught_up| *is_caught_up).await);
-    }
-
-    fn image(&self) -> Arc<Image> {
-        self.router.image()
     }
 }
 
 /// Returns the summary of a topic, as shown in topic lists.
-fn summary(name: &TopicName, topic: &Topic) -> TopicSummary {
+pub(crate) fn summary(name: &TopicName, topic: &Topic) -> TopicSummary {
     TopicSummary {
         name: name.to_string(),
         id: topic.id,

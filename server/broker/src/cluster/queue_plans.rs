@@ -1,6 +1,6 @@
 //! Validates a change to a queue on the controller, and turns it into a command.
 
-use super::plan::Plan;
+use super::Plan;
 use protocol::TopicName;
 use serde::{Deserialize, Serialize};
 use server_core::config::share_defaults;
@@ -95,7 +95,7 @@ impl QueueChange {
         Err(Error::new(ErrorKind::IllegalState, format!("queue {} already exists", self.name)))
     }
 
-    pub(super) fn plan_creation(&self, image: &Image) -> Result<Plan, Error> {
+    pub(crate) fn plan_creation(&self, image: &Image) -> Result<Plan, Error> {
         self.check_is_new(image)?;
         if image.has_queue(&self.name) {
             return Ok(Plan::Done { created: None, groups: Vec::new() });
@@ -103,7 +103,7 @@ impl QueueChange {
         self.plan(image)
     }
 
-    pub(super) fn plan(&self, image: &Image) -> Result<Plan, Error> {
+    pub(crate) fn plan(&self, image: &Image) -> Result<Plan, Error> {
         let queue = self.applied_to(image)?;
         if image.queue(&self.name).is_ok_and(|current| **current == queue) {
             return Ok(Plan::Done { created: None, groups: Vec::new() });
@@ -143,7 +143,7 @@ fn check_dead_letter_topic(image: &Image, queue: &Queue, is_new: bool) -> Result
 }
 
 /// Checks that a topic with these settings keeps its records for longer than a queue delays them.
-pub(super) fn check_delay(
+pub(crate) fn check_delay(
     queue: &Queue,
     topic: &TopicName,
     settings: &Settings,
@@ -162,7 +162,7 @@ pub(super) fn check_delay(
 }
 
 /// Validates the cluster-wide defaults of share groups.
-pub(super) fn check_share_defaults(text: &str) -> Result<(), Error> {
+pub(crate) fn check_share_defaults(text: &str) -> Result<(), Error> {
     let invalid = |message: String| Error::new(ErrorKind::InvalidSettings, message);
     let defaults = share_defaults::parse(text).map_err(|error| invalid(error.to_string()))?;
     let changes = defaults.into_iter().map(|(name, value)| (name, Some(value))).collect();

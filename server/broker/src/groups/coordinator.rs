@@ -474,7 +474,7 @@ impl ConsumerGroups {
     /// Proposes the commands that are due, and returns when to check again.
     async fn tick(&self, coordinator: &Coordinator, term: u64, topics: &Topics) -> Option<Instant> {
         let now = Instant::now();
-        let moment = Moment { now: now.into_std(), ms: self.cluster.now_ms() };
+        let moment = Moment { now: now.into_std(), ms: self.cluster.liveness().now_ms() };
         let retention = self.live.current().offset_retention;
         let catalog = Catalog { topics, visibility: &self.acls };
         let mut due = coordinator.groups.with_groups(|groups| {
@@ -483,7 +483,7 @@ impl ConsumerGroups {
             leadership.due_within(groups, catalog, moment, self.rebalance_delay)
         });
         // An old retention may have been raised since, and a wrong clock makes every offset old.
-        let may_expire = self.cluster.has_compared_clocks()
+        let may_expire = self.cluster.liveness().has_compared_clocks()
             && (due.commands.iter().all(|command| expiring_group(command).is_none())
                 || self.is_retention_current(retention).await);
         // The members that join a classic group would lose the offsets that they are about to

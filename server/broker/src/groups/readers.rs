@@ -157,7 +157,7 @@ impl Serve<GetHolds> for ConsumerGroups {
         context.confirm_leadership().await?;
         // With old metadata, a member's pattern could miss a partition that it reads.
         let topics = Topics::of(&*self.router.confirm_image(deadline).await?);
-        let since_ms = self.cluster.now_ms().saturating_sub(ACTIVE_PERIOD_MS);
+        let since_ms = self.cluster.liveness().now_ms().saturating_sub(ACTIVE_PERIOD_MS);
         Ok(CoordinatorHolds(coordinator.groups.with_groups(|groups| {
             readers::holds(groups, &topics, &partitions, since_ms, starts_at_earliest)
         })))

@@ -227,7 +227,7 @@ impl Guard {
     ) -> Vec<Tally> {
         let ms = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
         let used_by_ms =
-            self.cluster.now_ms().saturating_add(ms(RETENTION_HORIZON) - ms(retention));
+            self.cluster.liveness().now_ms().saturating_add(ms(RETENTION_HORIZON) - ms(retention));
         let lookup = self.groups.expiring_offsets(used_by_ms, Instant::now() + LOOKUP_TIMEOUT);
         let Ok(partitions) = lookup.await else {
             return vec![Tally {

@@ -106,13 +106,13 @@ impl Balancer {
         loop {
             let now = ticker.tick().await;
             let image = self.router.image();
-            let is_alive = |node: &NodeId| self.cluster.is_alive(*node);
+            let is_alive = |node: &NodeId| self.cluster.liveness().is_alive(*node);
             let up: Vec<NodeId> =
                 image.brokers().map(|broker| broker.id).filter(is_alive).collect();
             up_since.retain(|node, _| up.contains(node));
             for node in up {
                 up_since.entry(node).or_insert(now);
-                if self.cluster.is_impaired(node) {
+                if self.cluster.liveness().is_impaired(node) {
                     impaired_at.insert(node, now);
                 }
             }
@@ -121,15 +121,15 @@ impl Balancer {
                 up_since.get(&node).is_some_and(|since| now.duration_since(*since) >= UPTIME_MIN)
             };
             let is_ineligible = |node: NodeId| {
-                self.replicas.is_disk_full(node)
+                self.replicas.disks().is_disk_full(node)
                     || image.state_of(node) != BrokerState::Active
-                    || self.cluster.is_impaired(node)
-                    || self.cluster.is_stopping(node)
+                    || self.cluster.liveness().is_impaired(node)
+                    || self.cluster.liveness().is_stopping(node)
             };
             // A stopping broker transfers its leaderships at its own step of the shutdown.
-            let is_draining =
-                is_ineligible(self.router.id()) && !self.cluster.is_stopping(self.router.id());
-            let is_impaired = self.cluster.is_impaired(self.router.id());
+            let is_draining = is_ineligible(self.router.id())
+                && !self.cluster.liveness().is_stopping(self.router.id());
+            let is_impaired = self.cluster.liveness().is_impaired(self.router.id());
             let groups = self.router.node().groups();
             let count = u64::try_from(groups.len()).unwrap_or(u64::MAX);
             if elections.record(self.router.node().group_counters().elections, count)
@@ -167,7 +167,7 @@ impl Balancer {
             if due.is_empty() {
                 continue;
             }
-            self.cluster.refresh_conditions().await;
+            self.cluster.liveness().refresh_conditions().await;
             for (group, _) in &due {
                 transfers.record(group.id(), group.role().term(), now);
             }

@@ -182,7 +182,7 @@ impl Compactor {
                     () = &mut pause => break,
                 }
             }
-            if !self.cluster.has_compared_clocks() {
+            if !self.cluster.liveness().has_compared_clocks() {
                 continue;
             }
             let image = self.router.image();
@@ -272,7 +272,7 @@ impl Compactor {
             let watermark = group.watermark();
             let start = state.compactions.snapshot().goal().upto.max(watermark.log_start);
             let (sealed, active) = group.log().segment_ends();
-            let now_ms = self.cluster.now_ms();
+            let now_ms = self.cluster.liveness().now_ms();
             let appended_ms = sealed.iter().chain(&active).rev().find_map(|end| end.appended_ms);
             let appended_ms = appended_ms.map_or(now_ms, |ms| ms.min(now_ms));
             let mut times = if let Some(times) = previous.remove(&group.id()) {
@@ -314,7 +314,7 @@ impl Compactor {
             log_start: watermark.log_start,
             high_watermark: stable,
         };
-        let now_ms = self.cluster.now_ms();
+        let now_ms = self.cluster.liveness().now_ms();
         let overdue = overdue.map(|overdue| overdue.min(stable));
         let decided = state.compactions.snapshot();
         let due = |decided| cleaning.due_with_lag(log, &decided, *lag, overdue, now_ms);
@@ -435,7 +435,9 @@ impl Compactor {
         let took = started_at.elapsed();
         tracing::debug!(partition = group.name(), ?goal, ?swept, ?took, "compacted");
         *state.first_kept.lock() = swept.first_kept;
-        if let Some(cleaning) = replica.cleaning.filter(|_| self.cluster.has_compared_clocks()) {
+        if let Some(cleaning) =
+            replica.cleaning.filter(|_| self.cluster.liveness().has_compared_clocks())
+        {
             self.repairs.update_pass_times(group, state, cleaning.tombstones_kept).await?;
         }
         Ok(())

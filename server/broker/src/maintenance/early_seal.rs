@@ -68,7 +68,7 @@ impl ActiveSegment {
 pub(crate) async fn seal_early(router: Arc<Router>, replicas: Arc<Replicas>) {
     let mut sealed_at: BTreeMap<GroupId, Instant> = BTreeMap::new();
     loop {
-        replicas.await_low_disk().await;
+        replicas.disks().await_low_disk().await;
         sealed_at.retain(|_, at| at.elapsed() < SMALL_SEGMENT_INTERVAL);
         let image = router.image();
         for partition in replicas.open_partitions() {
@@ -76,7 +76,7 @@ pub(crate) async fn seal_early(router: Arc<Router>, replicas: Arc<Replicas>) {
             let space = replicas.store().space();
             if space.free >= space.least / FREE_DIVISOR
                 && space.inode_state != DiskState::Full
-                && replicas.is_on_low_disk(group.id())
+                && replicas.disks().is_on_low_disk(group.id())
                 && let Some((_, _, topic, _)) = image.group(group.id())
                 && ActiveSegment::of(&partition, topic, sealed_at.contains_key(&group.id()))
                     .is_some_and(ActiveSegment::is_due)

@@ -9,8 +9,9 @@
 //!
 //! The leader of a partition looks up the holds only before a deletion.
 
+use crate::disks::format_size;
 use crate::groups::ConsumerGroups;
-use crate::replicas::{Replicas, format_size};
+use crate::replicas::Replicas;
 use crate::routing::{
     ConfirmedImage, NotServed, Router, Serve, Target, declare_call, plain_messages,
 };

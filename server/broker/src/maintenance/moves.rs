@@ -3,7 +3,10 @@
 //! The process is stateless, so a new leader simply continues it.
 
 use super::scrub;
-use crate::cluster::{Cluster, move_obstacle};
+use crate::census::Census;
+use crate::census::move_obstacle;
+use crate::cluster::Cluster;
+use crate::moves::Moves;
 use crate::planner::Condition;
 use crate::routing::Router;
 use futures::StreamExt;
@@ -49,6 +52,8 @@ fn only_drops_copies(step: &Step, voters: &[NodeId]) -> bool {
 pub(crate) struct Mover {
     pub(crate) router: Arc<Router>,
     pub(crate) cluster: Arc<Cluster>,
+    pub(crate) census: Arc<Census>,
+    pub(crate) moves: Arc<Moves>,
 }
 
 impl Mover {
@@ -56,7 +61,7 @@ impl Mover {
     pub(crate) async fn run(self) {
         // A node that has just started may see moves that are already finished, and would undo
         // later changes.
-        self.cluster.await_caught_up().await;
+        self.cluster.standing().await_caught_up().await;
         let mut images = self.router.images();
         let mut moving = FuturesUnordered::new();
         // When each unfinished move was last worked on.
@@ -105,7 +110,7 @@ impl Mover {
     /// Returns the number of a group's replicas whose brokers respond.
     fn live_replica_count(&self, image: &Image, group: GroupId) -> usize {
         let replicas = image.placement(group).map_or(&[][..], |placement| &placement.replicas);
-        replicas.iter().filter(|node| self.cluster.is_alive(**node)).count()
+        replicas.iter().filter(|node| self.cluster.liveness().is_alive(**node)).count()
     }
 
     fn is_leader(&self, group: GroupId) -> bool {
@@ -142,7 +147,7 @@ impl Mover {
             // A broker that is shutting down may never return, so it replaces no voter.
             let (voters, _) = replica.members();
             let is_unfit = |node: &NodeId| {
-                !voters.contains(node) && self.cluster.condition(*node) != Condition::Up
+                !voters.contains(node) && self.census.condition(*node) != Condition::Up
             };
             if matches!(replica.next_step(&target), Step::Replace(_) | Step::HandOver(_))
                 && pending.target.iter().any(is_unfit)
@@ -163,7 +168,7 @@ impl Mover {
             // Confirm that the move is current before replacing voters. Another leader may have
             // completed a later move and deleted the replicas that this step would promote.
             if matches!(replica.next_step(&target), Step::Replace(_))
-                && !self.cluster.is_current_move(group, pending.since, deadline).await
+                && !self.moves.is_current_move(group, pending.since, deadline).await
             {
                 sleep(POLL_INTERVAL).await;
                 continue;
@@ -196,7 +201,7 @@ impl Mover {
     /// Reports to the controller that a group has its target members. A failed report is repeated
     /// later.
     async fn report_complete(&self, group: GroupId, name: &str, since: u64) {
-        match self.cluster.finish_move(group, since, Instant::now() + STEP_TIMEOUT).await {
+        match self.moves.finish_move(group, since, Instant::now() + STEP_TIMEOUT).await {
             Ok(()) => tracing::info!(%group, "{name} has moved"),
             Err(error) => {
                 tracing::debug!(%group, %error, "{name} has moved, but the metadata does not record it yet");

@@ -4,6 +4,7 @@
 
 use crate::cluster::Cluster;
 use crate::groups::ConsumerGroups;
+use crate::membership::Membership;
 use crate::replicas::Replicas;
 use crate::routing::Router;
 use crate::transactions::Transactions;
@@ -30,6 +31,7 @@ pub(crate) struct Reconciler {
     pub(crate) router: Arc<Router>,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) cluster: Arc<Cluster>,
+    pub(crate) membership: Arc<Membership>,
     pub(crate) groups: Arc<ConsumerGroups>,
     pub(crate) transactions: Arc<Transactions>,
 }
@@ -41,7 +43,7 @@ impl Reconciler {
         let mut reconciled: Option<Arc<Image>> = None;
         loop {
             let image = Arc::clone(&images.borrow_and_update());
-            self.cluster.update_peers(&image);
+            self.membership.update_peers(&image);
             if image.is_below_floor() {
                 if images.changed().await.is_err() {
                     return;
@@ -49,12 +51,12 @@ impl Reconciler {
                 continue;
             }
             let is_complete = self.reconcile(reconciled.as_deref(), &image).await;
-            self.replicas.mark_reconciled(image.revision());
+            self.replicas.hosted().mark_reconciled(image.revision());
             reconciled = is_complete.then_some(image);
             let retry_at = Instant::now() + RETRY_BACKOFF;
             tokio::select! {
                 changed = images.changed() => if changed.is_err() { return },
-                () = self.replicas.await_reopen_request() => {}
+                () = self.replicas.hosted().await_reopen_request() => {}
                 () = sleep_until(retry_at), if !is_complete => {}
             }
         }
@@ -63,7 +65,7 @@ impl Reconciler {
     /// Runs one reconciliation pass. Returns `false` if something must be retried.
     async fn reconcile(&self, previous: Option<&Image>, image: &Image) -> bool {
         let commands = Tuning::of_commands(self.replicas.store().segment_bytes());
-        let local = self.replicas.holdings();
+        let local = self.replicas.hosted().holdings();
         let plan = match previous {
             Some(previous) => Plan::since(previous, image, self.router.id(), &local, commands),
             None => Plan::new(image, self.router.id(), &local, commands),
@@ -72,7 +74,7 @@ impl Reconciler {
             if let Some(replica) = self.router.node().group(group) {
                 replica.log().set_flush(tuning.flush);
                 replica.log().set_roll(tuning.roll);
-                self.replicas.set_state(group, Some(LocalReplicaState::Open(tuning)));
+                self.replicas.hosted().set_state(group, Some(LocalReplicaState::Open(tuning)));
             }
         }
         for spec in &plan.take_over {
@@ -97,7 +99,7 @@ impl Reconciler {
     async fn open(&self, spec: GroupSpec, image: &Image) -> bool {
         let group = spec.id;
         let tuning = Tuning { flush: spec.flush, roll: spec.roll };
-        if let Err(error) = self.replicas.record_arrival(&spec, image.revision()) {
+        if let Err(error) = self.replicas.hosted().record_arrival(&spec, image.revision()) {
             tracing::warn!(%group, %error, "cannot persist the arrival of a replica");
             return false;
         }
@@ -111,7 +113,7 @@ impl Reconciler {
             Ok(()) => LocalReplicaState::Open(tuning),
             Err(error) => state_after_error(&error),
         };
-        self.replicas.set_state(group, Some(state));
+        self.replicas.hosted().set_state(group, Some(state));
         state != LocalReplicaState::Closed
     }
 

@@ -141,7 +141,7 @@ impl Repack<'_> {
     fn has_disk_space(&self) -> bool {
         let placement = self.image.placement(self.group.id());
         placement.is_some_and(|placement| {
-            !placement.candidates().into_iter().any(|node| self.replicas.is_disk_full(node))
+            !placement.candidates().into_iter().any(|node| self.replicas.disks().is_disk_full(node))
         })
     }
 }

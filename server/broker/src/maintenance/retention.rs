@@ -112,9 +112,9 @@ impl RetentionEnforcer {
 
     async fn relieve_low_disks(&self) {
         loop {
-            self.replicas.await_low_disk().await;
+            self.replicas.disks().await_low_disk().await;
             let mut groups = self.router.node().groups();
-            groups.retain(|group| self.replicas.is_on_low_disk(group.id()));
+            groups.retain(|group| self.replicas.disks().is_on_low_disk(group.id()));
             // The periodic check reports unreadable logs.
             self.enforce(self.due_logs(&groups, |_, _| {}).await).await;
             self.maintain_archives(&groups).await;
@@ -123,7 +123,11 @@ impl RetentionEnforcer {
 
     async fn maintain_archives(&self, groups: &[Group]) {
         // Pass time 0 until the clocks are compared, so that a wrong clock expires no key.
-        let now_ms = if self.cluster.has_compared_clocks() { self.cluster.now_ms() } else { 0 };
+        let now_ms = if self.cluster.liveness().has_compared_clocks() {
+            self.cluster.liveness().now_ms()
+        } else {
+            0
+        };
         self.replicas.maintain_archives(groups, now_ms).await;
         self.transactions.maintain_archives(groups, now_ms).await;
     }
@@ -214,7 +218,7 @@ impl RetentionEnforcer {
         let Some((name, _, topic, _)) = image.group(group.id()) else { return Ok(None) };
         let has_queue = image.queues().any(|queue| queue.topics.contains_key(&topic.id));
         let limits = [topic.settings.retention(), topic.settings.chosen_retention()];
-        let has_clock = self.cluster.has_compared_clocks();
+        let has_clock = self.cluster.liveness().has_compared_clocks();
         let [retention, chosen] =
             limits.map(|it| Retention { ms: it.ms.filter(|_| has_clock), ..it });
         let has_limit = retention.ms.is_some() || retention.bytes.is_some();
@@ -248,7 +252,7 @@ impl RetentionEnforcer {
             active,
             log_start: missing.map_or(watermark.log_start, |missing| missing.offsets.end),
             high_watermark: watermark.high_watermark,
-            now_ms: self.cluster.now_ms(),
+            now_ms: self.cluster.liveness().now_ms(),
         };
         Ok(Some(log).filter(|log| log.start_without_readers() > log.log_start))
     }

@@ -125,12 +125,12 @@ impl Monitor {
     /// Records the changes of the metadata while this node is the controller.
     pub(super) async fn watch_metadata(self: Arc<Self>) {
         // The entries that a starting node applies again are not new events.
-        self.cluster.caught_up().await;
+        self.cluster.standing().await_caught_up().await;
         let mut images = self.router.images();
         let mut previous = Arc::clone(&images.borrow_and_update());
         while images.changed().await.is_ok() {
             let current = Arc::clone(&images.borrow_and_update());
-            if self.cluster.controller() == Some(self.router.id()) {
+            if self.cluster.liveness().controller() == Some(self.router.id()) {
                 self.record_cluster_events(&previous, &current);
             }
             previous = current;
@@ -153,11 +153,11 @@ impl Monitor {
         let node = self.router.node();
         let contact = |id| Contact {
             is_connected: node.reachable(id).is_ok() && !node.is_silent(id),
-            polled_at: self.cluster.polled_at(id),
+            polled_at: self.cluster.liveness().polled_at(id),
             closed_at: node.last_close(id),
         };
         let (presence, observed_at) = &mut *self.peer_watch.presence.lock();
-        let peers = self.cluster.other_brokers().into_iter();
+        let peers = self.cluster.liveness().other_brokers().into_iter();
         let contacts = peers.map(|id| (id.0, contact(id))).collect();
         let now = Instant::now();
         if let Some(last) = observed_at.replace(now).filter(|last| now - *last >= PAUSE_MIN) {
@@ -187,7 +187,7 @@ impl Monitor {
             regressions: regressions.collect(),
             stopped: node.broken().into_iter().map(|(group, _)| group).collect(),
             disk: self.replicas.store().space().state,
-            controller_seen: match self.cluster.controller() {
+            controller_seen: match self.cluster.liveness().controller() {
                 Some(_) => Some(Instant::now()),
                 None => controller_seen.filter(|at| at.elapsed() < QUORUM_LOST_AFTER),
             },

@@ -4,7 +4,7 @@
 //! [`crate::lag`] defines which records count.
 
 use super::backlogs::{Backlogs, Wanted};
-use crate::cluster::Cluster;
+use crate::census::Census;
 use crate::groups::{ConsumerGroups, GroupProgress};
 use crate::lag::{MemberKeys, Position, ReadStart, ReadStarts, Reading};
 use crate::replicas::Replicas;
@@ -78,14 +78,14 @@ impl Lags {
     pub(super) async fn sample(
         &self,
         backlogs: &mut Backlogs,
-        cluster: &Cluster,
+        census: &Census,
         groups: &ConsumerGroups,
         replicas: &Replicas,
     ) {
         let progress = groups.local_progress();
         let consumed =
             progress.iter().flat_map(|group| &group.partitions).map(|row| row.log).collect();
-        let ranges = cluster.offset_ranges(&consumed).await;
+        let ranges = census.offset_ranges(&consumed).await;
         let starts = groups.read_starts();
         let readers = progress.iter().flat_map(GroupProgress::readers).collect();
         starts.find(readers).await;

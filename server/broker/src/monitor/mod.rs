@@ -34,10 +34,13 @@ pub use history::{EventGap, EventPosition, GapReason, Timeline};
 pub use lag::LAG_SERIES_MAX;
 pub use slow::RequestView;
 
-use super::cluster::{BLOCKING_AGE_MS, Cluster};
-use super::groups::ConsumerGroups;
-use super::replicas::{Replicas, TopicTraffic};
-use super::routing::{Call, Router, Serve};
+use crate::census::Census;
+use crate::cluster::Cluster;
+use crate::groups::ConsumerGroups;
+use crate::health::BLOCKING_AGE_MS;
+use crate::health::Health;
+use crate::replicas::{Replicas, TopicTraffic};
+use crate::routing::{Call, Router, Serve};
 use backlogs::Backlogs;
 use events::PeerWatch;
 use futures::future::join;
@@ -83,6 +86,8 @@ pub struct Monitor {
     router: Arc<Router>,
     replicas: Arc<Replicas>,
     cluster: Arc<Cluster>,
+    census: Arc<Census>,
+    health: Arc<Health>,
     groups: Arc<ConsumerGroups>,
     events: Recorder,
     peer_watch: PeerWatch,
@@ -94,7 +99,7 @@ pub struct Monitor {
     /// The total size in bytes of each topic's local replicas.
     sizes: Mutex<HashMap<Uuid, u64>>,
     /// The last cluster health report, kept while this node is the controller or there is none.
-    health: Mutex<Option<HealthReport>>,
+    last_health: Mutex<Option<HealthReport>>,
     /// The scheduling delays of this process, measured as timer lateness.
     delays: Durations,
 }
@@ -104,6 +109,8 @@ impl Monitor {
         router: Arc<Router>,
         replicas: Arc<Replicas>,
         cluster: Arc<Cluster>,
+        census: Arc<Census>,
+        health: Arc<Health>,
         groups: Arc<ConsumerGroups>,
         live: LiveConfig,
     ) -> Self {
@@ -113,6 +120,8 @@ impl Monitor {
             router,
             replicas,
             cluster,
+            census,
+            health,
             groups,
             events,
             peer_watch: PeerWatch::default(),
@@ -122,7 +131,7 @@ impl Monitor {
             slow: SlowRequests::new(live.clone()),
             traces: Traces::new(node, live),
             sizes: Mutex::default(),
-            health: Mutex::default(),
+            last_health: Mutex::default(),
             delays: Durations::default(),
         }
     }
@@ -165,7 +174,7 @@ impl Monitor {
     /// and reported as an event, and the spans of a traced request are exported.
     pub fn record_request(&self, stages: &Stages, describe: impl Fn() -> RequestView) {
         self.traces.end(stages, &describe);
-        let outage = || self.cluster.describe_unresponsive(&self.router.image());
+        let outage = || self.cluster.liveness().describe_unresponsive(&self.router.image());
         self.slow.record(stages, |group| self.router.name_of(group), describe, outage);
     }
 
@@ -190,7 +199,7 @@ impl Monitor {
     /// Returns a cluster health report that is at most ten seconds old, if this node is the
     /// controller or knows of none.
     pub fn health_report(&self) -> Option<HealthReport> {
-        self.health.lock().clone()
+        self.last_health.lock().clone()
     }
 
     /// Returns the lag of the groups that this node coordinates, furthest behind in time first.
@@ -264,8 +273,9 @@ impl Monitor {
     /// Returns the brokers whose disk is in `state`, which must be low or full.
     pub fn brokers_with_disk(&self, state: DiskState) -> Vec<u64> {
         let image = self.router.image();
-        let is_in_state =
-            |id: &NodeId| self.replicas.low_disk_usage(*id).is_some_and(|disk| disk.state == state);
+        let is_in_state = |id: &NodeId| {
+            self.replicas.disks().low_disk_usage(*id).is_some_and(|disk| disk.state == state)
+        };
         image.brokers().map(|broker| broker.id).filter(is_in_state).map(|id| id.0).collect()
     }
 
@@ -280,7 +290,7 @@ impl Monitor {
     }
 
     async fn query_peers<C: Call>(&self, call: C) -> Vec<C::Reply> {
-        let peers = self.cluster.other_brokers().into_iter();
+        let peers = self.cluster.liveness().other_brokers().into_iter();
         let responses = join_all(peers.map(|node| self.query(node, call.clone()))).await;
         responses.into_iter().flatten().collect()
     }
@@ -291,16 +301,16 @@ impl Monitor {
         let mut backlogs = Backlogs::default();
         loop {
             ticker.tick().await;
-            self.lags.sample(&mut backlogs, &self.cluster, &self.groups, &self.replicas).await;
-            let is_controller = self.cluster.controller() == Some(self.router.id());
+            self.lags.sample(&mut backlogs, &self.census, &self.groups, &self.replicas).await;
+            let is_controller = self.cluster.liveness().controller() == Some(self.router.id());
             // Without a controller, every remaining node must report the cluster's health.
             let reports_health = is_controller || self.cluster.view().controller.is_none();
             let health = if reports_health {
-                Some(self.cluster.health_report(BLOCKING_AGE_MS).await)
+                Some(self.health.health_report(BLOCKING_AGE_MS).await)
             } else {
                 None
             };
-            *self.health.lock() = health;
+            *self.last_health.lock() = health;
         }
     }
 

@@ -19,12 +19,12 @@ impl Monitor {
     pub async fn timeline(&self, position: EventPosition, limit: usize) -> Timeline {
         let limit = limit.min(EVENTS_MAX);
         let reports = self.reports(&position, limit).await;
-        history::merge(&reports, position, limit, self.cluster.event_time_ms())
+        history::merge(&reports, position, limit, self.cluster.liveness().event_time_ms())
     }
 
     /// Returns the position before all future events.
     pub fn current_position(&self) -> EventPosition {
-        EventPosition::since(self.cluster.event_time_ms())
+        EventPosition::since(self.cluster.liveness().event_time_ms())
     }
 
     /// Resolves a position or an event's id, `NODE:NUMBER`. An unknown id is a gap.
@@ -36,7 +36,7 @@ impl Monitor {
         let reports = self.reports(&EventPosition::since(0), EVENTS_MAX).await;
         history::position_after(&reports, id).ok_or_else(|| {
             let text = "no reachable node has the event in Last-Event-ID".to_owned();
-            EventGap::new(GapReason::UnknownId, 0, self.cluster.event_time_ms(), text)
+            EventGap::new(GapReason::UnknownId, 0, self.cluster.liveness().event_time_ms(), text)
         })
     }
 
@@ -45,7 +45,7 @@ impl Monitor {
         position: &EventPosition,
         limit: usize,
     ) -> BTreeMap<u64, Option<Report>> {
-        let nodes = self.cluster.other_brokers().into_iter().chain([self.router.id()]);
+        let nodes = self.cluster.liveness().other_brokers().into_iter().chain([self.router.id()]);
         let reports = nodes.map(|node| async move {
             (node.0, self.report_of(node, position.select(node.0, limit)).await)
         });
@@ -62,7 +62,7 @@ impl Monitor {
     /// Copies the saved samples of all nodes that respond.
     pub(super) async fn collect_saved_samples(&self) {
         self.peer_samples.add_saved(self.router.id().0, self.events.samples());
-        let queries = self.cluster.other_brokers().into_iter().map(|node| async move {
+        let queries = self.cluster.liveness().other_brokers().into_iter().map(|node| async move {
             let saved = self.query(node, GetSavedSamples).await;
             self.peer_samples.add_saved(node.0, saved.unwrap_or_default());
         });

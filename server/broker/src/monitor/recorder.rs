@@ -73,7 +73,7 @@ impl Recorder {
 
     /// Records that this process did not run between two instants.
     pub(super) fn add_pause(&self, from: Instant, to: Instant) {
-        let (node, from_ms) = (self.node, time_of(from, self.cluster.event_time_ms()));
+        let (node, from_ms) = (self.node, time_of(from, self.cluster.liveness().event_time_ms()));
         self.add_facts(vec![
             (from, Fact::Down { node, is_confirmed: true }),
             (to, Fact::Absent { from_ms }),
@@ -94,7 +94,7 @@ impl Recorder {
 
     fn append(&self, log: &mut EventLog, observations: Vec<(Instant, Observation)>) {
         // One reading of both clocks keeps the observations in order.
-        let (now, now_ms) = (Instant::now(), self.cluster.event_time_ms());
+        let (now, now_ms) = (Instant::now(), self.cluster.liveness().event_time_ms());
         for (at, observation) in observations {
             let age_ms = i64::try_from((now - at).as_millis()).unwrap_or(i64::MAX);
             log.add(observation, now_ms.saturating_sub(age_ms), now_ms);
@@ -110,7 +110,7 @@ impl Recorder {
 
     pub(super) async fn add_sample(&self, sample: ActivitySample) {
         self.loaded.cancelled().await;
-        self.with_log(|log| log.add_sample(self.cluster.event_time_ms(), sample));
+        self.with_log(|log| log.add_sample(self.cluster.liveness().event_time_ms(), sample));
         self.changed.notify_one();
     }
 
@@ -144,13 +144,13 @@ impl Recorder {
 
     async fn load(&self, file: HistoryFile, has_run_before: bool, stopping: &CancellationToken) {
         let Ok(stored) = blocking(move || file.read(has_run_before)).await else { return };
-        while !self.cluster.has_read_all_clocks()
+        while !self.cluster.liveness().has_read_all_clocks()
             && self.started_at.elapsed() < CLOCKS_TIMEOUT
             && !stopping.is_cancelled()
         {
             sleep(CLOCKS_POLL_INTERVAL).await;
         }
-        let started_ms = time_of(self.started_at, self.cluster.event_time_ms());
+        let started_ms = time_of(self.started_at, self.cluster.liveness().event_time_ms());
         let mut log = EventLog::restore(self.node, stored, started_ms);
         let mut state = self.state.lock();
         if let State::Loading(early) = &mut *state {
@@ -185,7 +185,7 @@ impl Recorder {
                 None => changed.await,
             };
         }
-        self.with_log(|log| log.stop(self.cluster.event_time_ms()));
+        self.with_log(|log| log.stop(self.cluster.liveness().event_time_ms()));
         if let Err(error) = self.save(file.clone(), &mut Some(Instant::now())).await {
             tracing::warn!(%error, "cannot save the event history");
         }

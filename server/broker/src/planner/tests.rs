@@ -1,8 +1,9 @@
 //! The planner's decisions in typical situations.
 
 use super::model::{GIB, Model, nodes};
-use super::requests::{self, MoveRequest};
+use super::requests;
 use super::{Condition, Goals, History, Reason, placements, plan, racks, voters, what_if};
+use crate::cluster::MoveRequest;
 use protocol::api::RepairOutlook;
 use protocol::levels::FLOOR_LEVEL;
 use raft::{GroupId, NodeId};

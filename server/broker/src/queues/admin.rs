@@ -191,7 +191,7 @@ impl Queues {
             InitialOffset::Latest => FetchFrom::Latest,
             InitialOffset::Age(age) => {
                 let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
-                FetchFrom::Timestamp(self.cluster.now_ms().saturating_sub(age_ms).max(0))
+                FetchFrom::Timestamp(self.cluster.liveness().now_ms().saturating_sub(age_ms).max(0))
             }
         }
     }

@@ -194,7 +194,7 @@ impl Queues {
             (letters, batches)
         });
         let Ok((letters, batches)) = encoding.await else { return offsets };
-        for index in self.replicas.append_letters(topic, batches).await.unwrap_or_default() {
+        for index in self.letters.append_letters(topic, batches).await.unwrap_or_default() {
             if let Some(letter) = letters.get(index) {
                 self.count_if_incomplete(leader, letter);
                 offsets.insert(letter.dying.offset);
@@ -274,7 +274,7 @@ impl Queues {
             Error::new(ErrorKind::RecordTooLarge, "no batch can hold the dead letter")
         })?;
         let deadline = Instant::now() + WRITE_TIMEOUT;
-        self.replicas.append_letter(topic, letter.partition_key(), batch, deadline).await
+        self.letters.append_letter(topic, letter.partition_key(), batch, deadline).await
     }
 
     /// Returns the number of dead letters that this node has written without their records,

@@ -57,10 +57,11 @@ pub use leader::{PendingCommit, QueueLeader};
 pub use receive::Receive;
 pub(super) use record_progress::GetRecordProgress;
 
-use super::cluster::Cluster;
-use super::groups::ConsumerGroups;
-use super::replicas::Replicas;
-use super::routing::{Call, NotServed, Router, Serve, Target};
+use crate::cluster::Cluster;
+use crate::groups::ConsumerGroups;
+use crate::replicas::Letters;
+use crate::replicas::Replicas;
+use crate::routing::{Call, NotServed, Router, Serve, Target};
 use parking_lot::Mutex;
 use raft::{GroupId, NodeId, Role};
 use server_core::error::{Error, ErrorKind};
@@ -88,6 +89,7 @@ pub struct Queues {
     this: Weak<Self>,
     router: Arc<Router>,
     replicas: Arc<Replicas>,
+    letters: Letters,
     cluster: Arc<Cluster>,
     groups: Arc<ConsumerGroups>,
     /// The leaders by partition and cursor. A cursor has one leader per term, which stays until the
@@ -119,6 +121,7 @@ impl Queues {
         let upcoming = upcoming::NODE_BYTES_MAX.min((memory - read_ahead) / 3);
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
+            letters: Letters::new(Arc::clone(&router), Arc::clone(&replicas)),
             router,
             replicas,
             cluster,
@@ -168,7 +171,7 @@ impl Queues {
         }
         // Wait until the clocks are compared, because a skewed clock would deliver scheduled jobs
         // early. An elected leader soon reads another broker's clock.
-        if placement.replicas.len() > 1 && !self.cluster.has_compared_clocks() {
+        if placement.replicas.len() > 1 && !self.cluster.liveness().has_compared_clocks() {
             return Err(NotServed::no_leader());
         }
         let started = self.replicas.replicated(group).and_then(|state| {
@@ -179,7 +182,7 @@ impl Queues {
                 replica,
                 term,
                 &state,
-                self.cluster.now_ms(),
+                self.cluster.liveness().now_ms(),
             )
         });
         let (leader, this) =
@@ -264,6 +267,11 @@ impl Queues {
             ),
             MemoryPart::new("queue_read_ahead", read_limit - unused, read_limit),
         ]
+    }
+
+    /// Returns the component that appends dead letters.
+    pub(crate) fn letters(&self) -> &Letters {
+        &self.letters
     }
 }
 

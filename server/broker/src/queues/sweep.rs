@@ -25,7 +25,7 @@ impl Queues {
             sleep(SWEEP_INTERVAL).await;
             self.stop_old_leaders();
             let image = self.router.image();
-            let now_ms = self.cluster.now_ms();
+            let now_ms = self.cluster.liveness().now_ms();
             for queue in image.queues() {
                 for leader in self.leaders_among(
                     &queue.name,

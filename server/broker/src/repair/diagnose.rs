@@ -3,7 +3,7 @@
 use super::Repairs;
 use super::advice::{Context, list};
 use super::plan::Awaited;
-use crate::cluster::{Diagnoses, METADATA_LOG};
+use crate::census::{Diagnoses, METADATA_LOG};
 use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use protocol::api::{Advice, Diagnosis, ReplicaDiagnosis, Standing};
 use raft::{CallError, Finding, Group, GroupId, NodeId};
@@ -76,7 +76,10 @@ impl Repairs {
         let mut diagnosis = Diagnosis::new(log.to_owned(), leader.map(|node| node.0), replicas);
         // Without a controller, advise on the metadata first, because recovering a partition needs
         // one.
-        if leader.is_none() && group != METADATA_GROUP && self.cluster.controller().is_none() {
+        if leader.is_none()
+            && group != METADATA_GROUP
+            && self.cluster.liveness().controller().is_none()
+        {
             let metadata = self.diagnose(METADATA_LOG).await?;
             diagnosis.next = metadata.next.filter(|it| it.command.is_some()).or(diagnosis.next);
         }
@@ -92,7 +95,7 @@ impl Repairs {
     pub(super) fn advise<T>(&self, group: GroupId, explain: impl FnOnce(&Context<'_>) -> T) -> T {
         let image = self.router.image();
         let mut down = self.peers(&image, group);
-        down.retain(|node| !self.cluster.is_alive(*node));
+        down.retain(|node| !self.cluster.liveness().is_alive(*node));
         explain(&Context {
             name: &image.name_of(group),
             cluster: &image.cluster().to_string(),

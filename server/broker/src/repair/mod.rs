@@ -37,7 +37,9 @@ mod tests;
 
 pub(crate) use heal::open_metadata;
 
+use crate::census::Census;
 use crate::cluster::Cluster;
+use crate::controller::Controller;
 use crate::replicas::Replicas;
 use crate::routing::{Call, NotServed, Router, Serve, Target};
 use crate::tiering::Tiering;
@@ -57,6 +59,8 @@ pub struct Repairs {
     router: Arc<Router>,
     replicas: Arc<Replicas>,
     cluster: Arc<Cluster>,
+    census: Arc<Census>,
+    controller: Arc<Controller>,
     tiering: Arc<Tiering>,
     tasks: Tasks,
     healing: heal::Healing,
@@ -70,14 +74,28 @@ impl Repairs {
         router: Arc<Router>,
         replicas: Arc<Replicas>,
         cluster: Arc<Cluster>,
+        census: Arc<Census>,
+        controller: Arc<Controller>,
         tiering: Arc<Tiering>,
         tasks: Tasks,
     ) -> Arc<Self> {
         let (healing, named, comparisons) = Default::default();
         Arc::new_cyclic(|this: &Weak<Self>| {
-            cluster.set_diagnoses(Weak::<Self>::clone(this));
+            census.set_diagnoses(Weak::<Self>::clone(this));
             let this = Weak::clone(this);
-            Self { this, router, replicas, cluster, tiering, tasks, healing, named, comparisons }
+            Self {
+                this,
+                router,
+                replicas,
+                cluster,
+                census,
+                controller,
+                tiering,
+                tasks,
+                healing,
+                named,
+                comparisons,
+            }
         })
     }
 

@@ -12,9 +12,9 @@
 
 use super::Repairs;
 use super::plan::{Awaited, is_due_for_rebuild};
-use crate::cluster::{Change, MEASURE_TIMEOUT};
-use crate::planner::Snapshot;
-use crate::planner::requests::{self, MoveRequest};
+use crate::census::MEASURE_TIMEOUT;
+use crate::cluster::{Change, MoveRequest};
+use crate::planner::{Snapshot, requests};
 use raft::{Fault, GroupId, Member, NodeId};
 use server_core::metadata::Image;
 use std::collections::BTreeMap;
@@ -40,7 +40,7 @@ pub(super) fn plan_rebuild(
 
 impl Repairs {
     pub(super) async fn keep_rebuilding(self: Arc<Self>) {
-        self.cluster.await_caught_up().await;
+        self.cluster.standing().await_caught_up().await;
         let mut waiting: BTreeMap<(GroupId, Member), Instant> = BTreeMap::new();
         loop {
             sleep(CHECK_INTERVAL).await;
@@ -79,13 +79,13 @@ impl Repairs {
                 }
             }
             let is_planned = |request: &MoveRequest| {
-                let plan = requests::plan(&image, &self.cluster.snapshot(&image), request);
+                let plan = requests::plan(&image, &self.census.snapshot(&image), request);
                 plan.is_ok_and(|plan| !plan.is_empty())
             };
             if let Some(request) =
                 (!due.is_empty()).then_some(MoveRequest::Rebuild(due)).filter(is_planned)
             {
-                if let Some(reason) = self.cluster.try_change(Change::Move(request)).await {
+                if let Some(reason) = self.controller.try_change(Change::Move(request)).await {
                     tracing::debug!(why = reason.message, "cannot replace damaged replicas yet");
                 }
                 sleep(REQUEST_PAUSE).await;
@@ -104,7 +104,7 @@ impl Repairs {
         if led.is_empty() {
             return;
         }
-        let reports = self.cluster.gather_status(image, None).await;
+        let reports = self.census.gather_status(image, None).await;
         for group in led {
             let successor = group.replicas().unwrap_or_default().into_iter().find(|follower| {
                 group.may_succeed(follower)
@@ -125,10 +125,10 @@ impl Repairs {
         if others.is_empty() {
             return false;
         }
-        let reports = self.cluster.gather_status(image, None).await;
+        let reports = self.census.gather_status(image, None).await;
         let obstacle = if others.iter().all(|node| reports.is_replica_healthy(*node, group)) {
-            let snapshot = self.cluster.snapshot_with_logs(image, MEASURE_TIMEOUT).await;
-            let is_ample = self.replicas.low_disk_usage(node).is_none();
+            let snapshot = self.census.snapshot_with_logs(image, MEASURE_TIMEOUT).await;
+            let is_ample = self.replicas.disks().low_disk_usage(node).is_none();
             let has_place = |replicas: Vec<NodeId>| is_ample || !replicas.len().is_multiple_of(2);
             if plan_rebuild(image, &snapshot, replica).is_some_and(has_place) {
                 self.router.node().retire(group, reason).await;

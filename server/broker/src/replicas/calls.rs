@@ -1,4 +1,4 @@
-//! Inter-broker calls that a partition leader serves, and disk space notifications.
+//! Inter-broker calls that a partition leader serves.
 
 use super::{Fetched, Produced};
 use crate::routing::{
@@ -15,7 +15,6 @@ use server_core::producers::ProducerId;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::{DiskSpace, DiskState};
 
 /// Appends a batch.
 #[derive(Debug, Clone)]
@@ -228,39 +227,8 @@ pub(crate) struct TrimLog {
 
 declare_call!(TrimLog => LogEnds, 5, NonIdempotent);
 
-/// The disk usage of a broker.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct DiskUsageReport {
-    pub(crate) state: DiskState,
-    pub(crate) free: u64,
-    pub(crate) total: u64,
-    /// The number of free inodes, if it is low. It travels in [`ReportScarceInodes`], because
-    /// earlier releases reject a longer report.
-    #[serde(skip)]
-    pub(crate) scarce_inodes: Option<u64>,
-}
-
-impl From<DiskSpace> for DiskUsageReport {
-    fn from(space: DiskSpace) -> Self {
-        let scarce_inodes = space.free_inodes.filter(|_| space.inode_state != DiskState::Ample);
-        Self { state: space.state, free: space.free, total: space.total, scarce_inodes }
-    }
-}
-
-/// Notifies another broker of the caller's disk usage.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct ReportDiskUsage(pub(crate) DiskUsageReport);
-
-declare_call!(ReportDiskUsage => (), 6, Safe);
-
-/// Notifies another broker that the caller's disk has only this many free inodes.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct ReportScarceInodes(pub(crate) u64);
-
-declare_call!(ReportScarceInodes => (), 229, Safe);
-
-plain_messages!(FetchBatches, GetTail, TrimLog, ReportDiskUsage, Produced, LogEnds);
-plain_messages!(ReadBatches, ReadReplica, GetStableEnds, StableEnds, ReportScarceInodes);
+plain_messages!(FetchBatches, GetTail, TrimLog, Produced, LogEnds);
+plain_messages!(ReadBatches, ReadReplica, GetStableEnds, StableEnds);
 
 fn decode_batch(bytes: Bytes) -> io::Result<RecordBatch> {
     RecordBatch::stored(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))

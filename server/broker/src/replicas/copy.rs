@@ -14,9 +14,9 @@
 
 use super::Replicas;
 use super::copied_batches::{check_with_transaction, match_markers};
-use super::disks::Priority;
 use super::leader_append::await_in_sync;
 use super::normalize::validate_copies;
+use crate::disks::Priority;
 use crate::routing::{Call, Lateness, Message, NotServed, RetrySafety, Serve, Target};
 use bytes::Bytes;
 use protocol::batch::RecordBatch;
@@ -192,7 +192,7 @@ impl Replicas {
         let (partition, topic) = self.partition(target)?;
         let to_error = |error| self.router.read_error(target, error);
         if partition.is_leader() {
-            self.check_disk_space(target, Priority::Normal)?;
+            self.disks.check_disk_space(target, Priority::Normal)?;
         }
         await_in_sync(target, &partition, topic.settings.in_sync_min(), deadline).await?;
         let check =

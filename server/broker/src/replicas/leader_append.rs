@@ -4,10 +4,10 @@
 //! group's inbox; the usual batch gets there without waiting. *Finishing* it turns the outcome into
 //! a result. In between, a request can wait for all its batches at once.
 
-use super::disks::Priority;
 use super::normalize::normalize_batch;
 use super::request::Writer;
 use super::{AppendBatch, Durability, GetTail, Produced, Replicas};
+use crate::disks::Priority;
 use crate::routing::{NotServed, Serve, Target, outcome_unknown};
 use protocol::batch::Sequenced;
 use raft::{Acks, FlushPolicy, Offset, Term};
@@ -106,7 +106,7 @@ impl Replicas {
         }
         if partition.is_leader() {
             let priority = if writer.is_client() { Priority::Normal } else { Priority::High };
-            self.check_disk_space(target, priority)?;
+            self.disks.check_disk_space(target, priority)?;
         }
         let (acks, in_sync_min) = writer.terms(acks, settings);
         if acks == Acks::Quorum && lacks_in_sync(&partition, in_sync_min) {

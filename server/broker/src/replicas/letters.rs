@@ -9,7 +9,7 @@ use super::idempotency_keys::ClaimIdempotencyKey;
 use super::request::Writer;
 use super::{AppendBatch, IdempotentRequest, Produced, Replicas};
 use crate::routing::{
-    Call, Lateness, Message, NotServed, RetrySafety, Serve, Target, reject_trailing_bytes,
+    Call, Lateness, Message, NotServed, RetrySafety, Router, Serve, Target, reject_trailing_bytes,
 };
 use bytes::Bytes;
 use futures::{StreamExt, stream};
@@ -24,6 +24,7 @@ use server_core::metadata::{Image, Topic};
 use server_core::partition::Submitter;
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -130,7 +131,17 @@ fn quorum_append(batch: RecordBatch) -> AppendBatch {
     AppendBatch { batch, acks: Acks::Quorum, expected_end: None, check: None }
 }
 
-impl Replicas {
+/// Appends dead letters to their topics, from any node.
+pub(crate) struct Letters {
+    router: Arc<Router>,
+    replicas: Arc<Replicas>,
+}
+
+impl Letters {
+    pub(crate) fn new(router: Arc<Router>, replicas: Arc<Replicas>) -> Self {
+        Self { router, replicas }
+    }
+
     /// Returns the partition count of a letter's first attempt, so that a retry reaches the
     /// partition that can recognize it.
     async fn first_layout(
@@ -138,9 +149,9 @@ impl Replicas {
         request: IdempotentRequest,
         deadline: Instant,
     ) -> Result<Option<u32>, Error> {
-        match request.claim(self, deadline).await {
+        match request.claim(&self.replicas, deadline).await {
             Err(error) if error.kind == ErrorKind::KeyReused => {
-                Ok(request.resume(self, deadline).await?.and_then(|first| first.layout))
+                Ok(request.resume(&self.replicas, deadline).await?.and_then(|first| first.layout))
             }
             claimed => claimed.map(|()| request.layout),
         }
@@ -169,7 +180,7 @@ impl Replicas {
             bytes,
             usize::try_from(BATCH_BYTES_MAX).unwrap_or(usize::MAX),
         )?;
-        let _permit = self.admission.produce(bytes)?;
+        let _permit = self.replicas.admission().produce(bytes)?;
         self.router.route(self, &target, AppendLetter(append), deadline).await.map(drop)
     }
 
@@ -238,7 +249,7 @@ impl Replicas {
         call: BulkLetters,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let _permit = self.admission.produce(call.bytes())?;
+        let _permit = self.replicas.admission().produce(call.bytes())?;
         self.router.route(self, &target, call, deadline).await
     }
 
@@ -251,7 +262,8 @@ impl Replicas {
         let BulkLetters::Append(batches) = call else { return Ok(call) };
         let mut validated = Vec::with_capacity(batches.len());
         for batch in batches {
-            validated.push(self.validate_append(target, quorum_append(batch)).await?.batch);
+            validated
+                .push(self.replicas.validate_append(target, quorum_append(batch)).await?.batch);
         }
         Ok(BulkLetters::Append(validated))
     }
@@ -263,7 +275,7 @@ impl Replicas {
         batches: Vec<RecordBatch>,
         deadline: Instant,
     ) -> Result<(), NotServed> {
-        let (partition, _) = self.partition(target)?;
+        let (partition, _) = self.replicas.partition(target)?;
         let term = match partition.raft_group().leading(deadline).await {
             Ok(term) => term,
             Err(reason) => {
@@ -274,6 +286,7 @@ impl Replicas {
         for batch in batches {
             let (call, submitter) = (quorum_append(batch), Submitter::in_term(term));
             let mut append = self
+                .replicas
                 .start_append(target, call, Writer::DeadLetters, submitter, None, deadline)
                 .await?;
             if append.proposal().is_some() {
@@ -281,17 +294,17 @@ impl Replicas {
             } else {
                 // A duplicate counts as a success. A refusal ends the call here, so that the next
                 // letter cannot overtake the refused one.
-                self.finish_append(target, append)?;
+                self.replicas.finish_append(target, append)?;
             }
         }
         for append in queued {
-            self.await_append(target, append, deadline).await?;
+            self.replicas.await_append(target, append, deadline).await?;
         }
         Ok(())
     }
 }
 
-impl Serve<BulkLetters> for Replicas {
+impl Serve<BulkLetters> for Letters {
     async fn serve(
         &self,
         target: &Target,
@@ -302,7 +315,12 @@ impl Serve<BulkLetters> for Replicas {
             BulkLetters::Claim(claims) => {
                 let mut served = Vec::with_capacity(claims.len());
                 for claim in claims {
-                    served.push(Serve::<ClaimIdempotencyKey>::serve(self, target, claim, deadline));
+                    served.push(Serve::<ClaimIdempotencyKey>::serve(
+                        &*self.replicas,
+                        target,
+                        claim,
+                        deadline,
+                    ));
                 }
                 let results = join_all(served);
                 results.await.into_iter().collect()
@@ -314,14 +332,14 @@ impl Serve<BulkLetters> for Replicas {
     }
 }
 
-impl Serve<AppendLetter> for Replicas {
+impl Serve<AppendLetter> for Letters {
     async fn serve(
         &self,
         target: &Target,
         call: AppendLetter,
         deadline: Instant,
     ) -> Result<Produced, NotServed> {
-        Ok(Box::pin(self.append_local(target, call.0, Writer::DeadLetters, deadline))
+        Ok(Box::pin(self.replicas.append_local(target, call.0, Writer::DeadLetters, deadline))
             .await?
             .produced)
     }

@@ -26,8 +26,7 @@
 //!     ├── schema_log, schema_ids ── this node's copy of the schema registry, and the check of
 //!     │                             records against it
 //!     ├── normalize, decoding ── validates and converts batches according to the topic's settings
-//!     ├── admission, disks ── concurrency limits and disk space checks
-//!     ├── disk_topics, runaway ── the topics that fill a low disk, and which are rejected first
+//!     ├── admission ── concurrency limits
 //!     └── hosted ── which local replicas are open, and which metadata revision they reflect
 //! ```
 
@@ -41,8 +40,6 @@ mod copy;
 mod counts;
 mod damaged_reads;
 mod decoding;
-mod disk_topics;
-mod disks;
 mod expiry;
 mod follower_leases;
 mod forwarded;
@@ -61,7 +58,6 @@ mod normalize;
 mod oldest;
 mod quiet;
 mod request;
-mod runaway;
 mod schema_ids;
 mod schema_log;
 mod serve;
@@ -73,8 +69,7 @@ pub(super) use admission::Admission;
 pub(super) use append::PartitionBatches;
 pub use append::{Append, AppendOptions, AppendResult, NewRecord, RecordResult};
 pub(super) use calls::{
-    AppendBatch, FetchBatches, GetStableEnds, GetTail, ReadBatches, ReadReplica, ReportDiskUsage,
-    ReportScarceInodes, TrimLog,
+    AppendBatch, FetchBatches, GetStableEnds, GetTail, ReadBatches, ReadReplica, TrimLog,
 };
 pub(super) use conditional::{Appending, Conditional};
 pub use copied_transactions::EndCopied;
@@ -82,9 +77,6 @@ pub(super) use copied_transactions::{CopyTransactions, ReadUndecided, ReadWithMa
 pub(super) use copy::CopyBatches;
 pub(super) use counts::{CountRecords, Counted, SkipRecords};
 pub(super) use damaged_reads::ReadForLeader;
-pub(super) use disk_topics::DiskTopics;
-pub(crate) use disk_topics::format_size;
-pub(super) use disks::describe_disk;
 pub(super) use expiry::{GetExpiryEnd, removals_of};
 pub(super) use follower_leases::ConfirmFollower;
 pub(super) use held_back::GetHeldBack;
@@ -97,17 +89,17 @@ pub(super) use key_queries::{
 };
 pub use leader_append::{LocalAppendResult, StartedAppend};
 pub use leader_local::{LocalPartition, LocalProduce, LocalRead, ReadLimits};
-pub(super) use letters::{AppendLetter, BulkLetters};
+pub(super) use letters::{AppendLetter, BulkLetters, Letters};
 pub use local_fetch::{Backlog, LocalFetched};
 pub(super) use oldest::{FindOldest, OLDEST_STARTS_MAX, TimedRecord};
 pub(super) use quiet::{AwaitReadable, SharedFetch};
-pub use request::ReadSource;
-pub use request::{Durability, Fetch, Fetched, Produce, Produced};
+pub use request::{Durability, Fetch, Fetched, Produce, Produced, ReadSource};
+pub(super) use schema_log::SchemaFollower;
 pub(super) use traffic::TopicTraffic;
 
-use super::copies::Copies;
-use super::routing::{Router, Target};
-use disks::Disks;
+use crate::copies::Copies;
+use crate::disks::Disks;
+use crate::routing::{Router, Target};
 use follower_leases::FollowerLeases;
 use hosted::HostedReplicas;
 use parking_lot::{Mutex, MutexGuard};
@@ -178,20 +170,35 @@ impl Replicas {
         Ok(Self {
             remote_tier: Arc::new(RemoteTier::new(tasks, memory.budgets.tier_caches)),
             key_indexes: Arc::new(KeyIndexes::open(store.dir(), Arc::clone(&memory.record_keys))?),
-            hosted: HostedReplicas::on_disk(&store)?,
+            hosted: HostedReplicas::on_disk(Arc::clone(&router), store.clone())?,
+            disks: Disks::new(Arc::clone(&router), store.clone()),
             router,
             store,
             admission,
             memory,
             quorum_check: Mutex::default(),
             copies,
-            disks: Disks::default(),
             replicated: Mutex::default(),
             round_robin: RoundRobinSlots::default(),
             traffic: Traffic::default(),
             follower_leases: FollowerLeases::default(),
             schema_log: SchemaLog::default(),
         })
+    }
+
+    /// Returns the low disks of the cluster.
+    pub fn disks(&self) -> &Disks {
+        &self.disks
+    }
+
+    /// Returns which replicas are open on this node.
+    pub(crate) fn hosted(&self) -> &HostedReplicas {
+        &self.hosted
+    }
+
+    /// Watches this node's disk for as long as the broker runs.
+    pub(crate) async fn watch_disk(self: Arc<Self>) {
+        self.disks.watch_disk(|| self.reopen_stopped()).await;
     }
 
     /// Begins an append of the records of one request to a topic, or to one of its partitions.

@@ -130,28 +130,6 @@ impl Replicas {
         Ok((catalog, SchemaLogState { end, lost_offsets: end.saturating_sub(records), rollbacks }))
     }
 
-    /// Makes every node replay the registry again, if `group` is its log. A catalog that kept
-    /// discarded schemas would hand out their ids, and acknowledge their import without a record.
-    pub(crate) async fn reload_schemas(
-        &self,
-        group: GroupId,
-        deadline: Instant,
-    ) -> Result<(), Error> {
-        let image = self.router.image();
-        let Some((_, _, topic, placement)) = image.group(group) else { return Ok(()) };
-        // Do not append the gap to a mirror, because its source assigns its offsets.
-        let origin = image.origins().get(topic.id);
-        let is_mirror = origin.is_some_and(|it| it.kind == CopyKind::Mirror && it.is_guarded());
-        if !topic.settings.is_registry() || is_mirror {
-            return Ok(());
-        }
-        let target = Target::from_placement(format!("{TOPIC}-0"), placement);
-        let call = GetTail { freshness: Freshness::Linearizable };
-        let end = self.router.route(self, &target, call, deadline).await?.high_watermark;
-        let gap = RecordBatch::hole(i64::try_from(end + RELOAD_GAP).unwrap_or(i64::MAX), 1);
-        self.copy_to(&target, vec![gap], identity, deadline).await.map(drop)
-    }
-
     async fn await_replay(
         &self,
         log: LogIdentity,
@@ -179,9 +157,38 @@ impl Replicas {
         }
     }
 
+    /// Makes every node replay the registry again, if `group` is its log. A catalog that kept
+    /// discarded schemas would hand out their ids, and acknowledge their import without a record.
+    pub(crate) async fn reload_schemas(
+        &self,
+        group: GroupId,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let image = self.router.image();
+        let Some((_, _, topic, placement)) = image.group(group) else { return Ok(()) };
+        // Do not append the gap to a mirror, because its source assigns its offsets.
+        let origin = image.origins().get(topic.id);
+        let is_mirror = origin.is_some_and(|it| it.kind == CopyKind::Mirror && it.is_guarded());
+        if !topic.settings.is_registry() || is_mirror {
+            return Ok(());
+        }
+        let target = Target::from_placement(format!("{TOPIC}-0"), placement);
+        let call = GetTail { freshness: Freshness::Linearizable };
+        let end = self.router.route(self, &target, call, deadline).await?.high_watermark;
+        let gap = RecordBatch::hole(i64::try_from(end + RELOAD_GAP).unwrap_or(i64::MAX), 1);
+        self.copy_to(&target, vec![gap], identity, deadline).await.map(drop)
+    }
+}
+
+/// The task that reads the topic.
+pub(crate) struct SchemaFollower {
+    pub(crate) replicas: Arc<Replicas>,
+}
+
+impl SchemaFollower {
     /// Keeps the catalog up to date. Runs for the lifetime of the broker.
-    pub(crate) async fn follow_schemas(self: Arc<Self>) {
-        let mut images = self.router.images();
+    pub(crate) async fn run(self) {
+        let mut images = self.replicas.router.images();
         // A topic with the registry's name may hold anything, so read it only if it is marked as
         // the registry or a request needs the catalog.
         let is_owned = |image: &Arc<Image>| {
@@ -190,11 +197,11 @@ impl Replicas {
         tokio::select! {
             biased;
             _ = images.wait_for(is_owned) => {}
-            () = self.schema_log.wanted.notified() => {}
+            () = self.replicas.schema_log.wanted.notified() => {}
         }
         loop {
             let log = LogIdentity::of(&images.borrow_and_update());
-            self.schema_log.published.send_replace(Published::default());
+            self.replicas.schema_log.published.send_replace(Published::default());
             let following = async {
                 match log {
                     Some(log) => self.follow_log(log).await,
@@ -214,7 +221,7 @@ impl Replicas {
 
     /// Replays a log from its start. Returns if the replay must start again.
     async fn follow_log(&self, log: LogIdentity) {
-        let published = &self.schema_log.published;
+        let published = &self.replicas.schema_log.published;
         let mut replay = Replay {
             log,
             end: 0,
@@ -240,7 +247,7 @@ impl Replicas {
                     published.send_modify(|it| it.failure = Some(error));
                     sleep(RETRY_DELAY).await;
                     if is_lasting {
-                        self.schema_log.wanted.notified().await;
+                        self.replicas.schema_log.wanted.notified().await;
                     }
                 }
             }
@@ -254,7 +261,7 @@ impl Replicas {
     /// former leader.
     async fn read_schemas(&self, offset: u64, may_wait: bool) -> Result<Fetched, Error> {
         let fetch = |wait| {
-            Box::pin(self.fetch(Fetch {
+            Box::pin(self.replicas.fetch(Fetch {
                 topic: topic_name(),
                 partition: PartitionId(0),
                 from: if offset == 0 { FetchFrom::Earliest } else { FetchFrom::Offset(offset) },
@@ -268,7 +275,7 @@ impl Replicas {
             tokio::select! {
                 biased;
                 page = fetch(POLL_WAIT) => return page,
-                () = self.schema_log.wanted.notified() => {}
+                () = self.replicas.schema_log.wanted.notified() => {}
             }
         }
         fetch(Duration::ZERO).await

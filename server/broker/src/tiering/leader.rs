@@ -67,12 +67,12 @@ impl Tiering {
                         debug_assert!(was_busy, "invariant violated: {group} was maintained twice");
                     }
                     () = &mut pause => break,
-                    () = self.replicas.await_low_disk() => {
+                    () = self.replicas.disks().await_low_disk() => {
                         for partition in self.led_partitions() {
                             let group = partition.raft_group().id();
                             // A failed step keeps its usual retry interval.
                             let has_failed = partition.tier().upload_error.lock().is_some();
-                            let is_due = !has_failed && self.replicas.is_on_low_disk(group);
+                            let is_due = !has_failed && self.replicas.disks().is_on_low_disk(group);
                             if is_due && busy.insert(group) {
                                 running.push(self.catch_up(partition, &turns));
                             }
@@ -343,10 +343,10 @@ impl Tiering {
         // On a low disk, evict all uploaded records. Keep them if the topic's uploads are stopped,
         // because its tier may be about to end, which deletes the evicted records.
         let needs_space =
-            policy.uploads && self.replicas.is_on_low_disk(partition.raft_group().id());
+            policy.uploads && self.replicas.disks().is_on_low_disk(partition.raft_group().id());
         // Evict a segment with a hole that could not be healed, which removes the hole from the
         // log.
-        let unhealed = || self.cluster.diagnoses()?.of_damage(partition.raft_group().id());
+        let unhealed = || self.census.diagnoses()?.of_damage(partition.raft_group().id());
         let damaged_below =
             damaged_below(partition, tier.end).filter(|_| policy.uploads && unhealed().is_some());
         let is_urgent = needs_space || damaged_below.is_some();
@@ -370,7 +370,10 @@ impl Tiering {
         let due = if needs_space {
             Some(Offset::new(tier.end))
         } else {
-            policy.local_retention.trim_to(local, self.cluster.now_ms()).max(damaged_below)
+            policy
+                .local_retention
+                .trim_to(local, self.cluster.liveness().now_ms())
+                .max(damaged_below)
         };
         let Some(due) = due else {
             return Ok(Step::Idle);

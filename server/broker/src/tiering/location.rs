@@ -8,7 +8,7 @@ use super::error::TieringError;
 use super::fingerprint::NodeFingerprint;
 use super::ownership::Ownership;
 use super::{Tiering, check_interval};
-use crate::cluster::{has_tiered_topic, marker_path};
+use crate::controller::{has_tiered_topic, marker_path};
 use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
@@ -128,12 +128,13 @@ impl Tiering {
             let is_needed = has_tiered_topic(&image);
             let peers = image.brokers().map(|it| it.id).filter(|id| *id != self.router.id());
             let deadline = Instant::now() + PEER_TIMEOUT;
-            let checks =
-                peers.filter(|id| is_needed && self.cluster.is_alive(*id)).map(|id| async move {
+            let checks = peers.filter(|id| is_needed && self.cluster.liveness().is_alive(*id)).map(
+                |id| async move {
                     let reply =
                         self.router.call_broker(id, METADATA_GROUP, CheckLocation, deadline).await;
                     matches!(reply, Ok(Ok(LocationCheck { has_failed: true }))).then_some(id)
-                });
+                },
+            );
             let failing = join_all(checks).await.into_iter().flatten().collect();
             self.location.lock().failing_peers = failing;
         }

@@ -98,8 +98,10 @@ impl Tiering {
                 let path = format!("{directory}/{}", abandoned_file(&revisions));
                 // Record the current time, from which a restore learns which backups have the
                 // offsets of the abandoned history.
-                let kept =
-                    Manifest { written_ms: self.cluster.now_ms(), ..Manifest::clone(stored) };
+                let kept = Manifest {
+                    written_ms: self.cluster.liveness().now_ms(),
+                    ..Manifest::clone(stored)
+                };
                 let written = self.remote().put(&path, vec![kept.encode()]).await;
                 written.map_err(TieringError::Upload)?;
                 listing.abandoned.push(revisions);
@@ -171,7 +173,7 @@ impl Tiering {
             registry: registry.filter(|it| it.settings.is_registry()).map(|it| it.id),
             log_start: watermark.log_start.get(),
             unmarked_below: transactions.unmarked_below.max(compacted_below),
-            written_ms: self.cluster.now_ms(),
+            written_ms: self.cluster.liveness().now_ms(),
             tier,
         })
     }

@@ -43,7 +43,10 @@ pub use status::{
     DiscardedOffsets, PartitionTierStatus, TierBounds, TierStatus, UnreadableOffsets,
 };
 
-use crate::cluster::{Cluster, has_tiered_topic};
+use crate::census::Census;
+use crate::cluster::Cluster;
+use crate::controller::Controller;
+use crate::controller::has_tiered_topic;
 use crate::replicas::Replicas;
 use crate::routing::Router;
 use crate::transactions::Transactions;
@@ -75,6 +78,8 @@ pub struct Tiering {
     router: Arc<Router>,
     replicas: Arc<Replicas>,
     cluster: Arc<Cluster>,
+    census: Arc<Census>,
+    controller: Arc<Controller>,
     live: LiveConfig,
     /// One for each object that fits into the memory for uploads. Each is built as a whole.
     upload_permits: Semaphore,
@@ -96,6 +101,8 @@ impl Tiering {
         router: Arc<Router>,
         replicas: Arc<Replicas>,
         cluster: Arc<Cluster>,
+        census: Arc<Census>,
+        controller: Arc<Controller>,
         live: LiveConfig,
     ) -> Self {
         let memory = u64::try_from(replicas.node_memory().budgets.tier_uploads).unwrap_or(u64::MAX);
@@ -105,6 +112,8 @@ impl Tiering {
             router,
             replicas,
             cluster,
+            census,
+            controller,
             live,
             upload_permits: Semaphore::new(uploads_max),
             uploads_max,

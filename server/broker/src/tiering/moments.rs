@@ -2,7 +2,7 @@
 //! tiered topics. The [keeper](super::ownership) does this, so a clone stores none.
 
 use super::{Tiering, check_interval};
-use crate::cluster::has_tiered_topic;
+use crate::controller::has_tiered_topic;
 use crate::transactions::Transactions;
 use protocol::api::{Moment, MomentEnds};
 use raft::GroupId;

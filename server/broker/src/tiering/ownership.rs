@@ -143,7 +143,7 @@ impl Serve<ChangeLocation> for Tiering {
         ChangeLocation(change): ChangeLocation,
         deadline: Instant,
     ) -> Result<LocationChanged, NotServed> {
-        Ok(LocationChanged(self.cluster.propose_entry(change.encode(), deadline).await?.ok()))
+        Ok(LocationChanged(self.controller.propose_entry(change.encode(), deadline).await?.ok()))
     }
 }
 
@@ -269,7 +269,7 @@ impl Tiering {
         let LocationChanged(Some(revision)) = Box::pin(changed).await? else {
             return Err(Error::new(ErrorKind::NotReady, "another broker has changed the location"));
         };
-        self.replicas.await_reconciled(revision, &[], deadline()).await
+        self.replicas.hosted().await_reconciled(revision, &[], deadline()).await
     }
 
     /// Makes this cluster the owner of a location that it does not recognize, and returns whether

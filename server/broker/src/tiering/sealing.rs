@@ -34,7 +34,7 @@ impl Tiering {
         let (sealed, active) = log.segment_ends();
         let first = sealed.last().map_or(log.first_offset(), |it| it.marker.next_offset);
         let Some(active) = active.filter(|it| it.marker.next_offset > first) else { return false };
-        let last_ms = active.appended_ms.unwrap_or_else(|| self.cluster.now_ms());
+        let last_ms = active.appended_ms.unwrap_or_else(|| self.cluster.liveness().now_ms());
         let uploaded_end = partition.tier().snapshot().end;
         let mut times = self.segment_times.lock();
         let times = times.entry(partition.raft_group().id()).or_default();
@@ -62,6 +62,6 @@ impl Tiering {
     }
 
     pub(super) fn age_ms(&self, time_ms: i64) -> u64 {
-        u64::try_from(self.cluster.now_ms().saturating_sub(time_ms)).unwrap_or(0)
+        u64::try_from(self.cluster.liveness().now_ms().saturating_sub(time_ms)).unwrap_or(0)
     }
 }

@@ -25,7 +25,7 @@ impl Leader<'_> {
         let context = ArchiveContext {
             group: &self.coordinator.group,
             memory: &replicas.node_memory().key_indexes,
-            now_ms: cluster.now_ms(),
+            now_ms: cluster.liveness().now_ms(),
             deadline: self.deadline,
         };
         let _recalled = archive.recall(key.id(), context).await?;

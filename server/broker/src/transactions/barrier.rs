@@ -176,7 +176,7 @@ impl Transactions {
     }
 
     async fn read_moment(&self, deadline: Instant) -> Result<Moment, Error> {
-        let taken_at_ms = self.cluster.now_ms();
+        let taken_at_ms = self.cluster.liveness().now_ms();
         // A transaction may have written to a topic that this node does not know yet.
         self.router.confirm_image(deadline).await?;
         let image = self.router.image();

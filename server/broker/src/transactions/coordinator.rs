@@ -162,7 +162,7 @@ impl Leader<'_> {
         let admitted = self.coordinator.gate.admit(&action).await;
         let command = Command::Transaction(TransactionCommand {
             completed: self.completed_for(&action),
-            at_ms: self.transactions.cluster.now_ms(),
+            at_ms: self.transactions.cluster.liveness().now_ms(),
             spare_id: ProducerId::random_transactional().get(),
             action,
         });

@@ -179,7 +179,7 @@ impl Transactions {
             (ids, active) = (ids + counts.0, active + counts.1);
         }
         let image = self.router.image();
-        let now_ms = self.cluster.now_ms();
+        let now_ms = self.cluster.liveness().now_ms();
         let blocked = self.replicas.open_transactions().into_iter().filter_map(|unstable| {
             let (topic, partition, _, _) =
                 image.group(unstable.group).filter(|_| unstable.unstable_offsets > 0)?;
@@ -252,7 +252,7 @@ impl Serve<DescribeTransaction> for Transactions {
         let leader = self.leader(target, deadline)?;
         leader.confirm().await?;
         let producer = leader.coordinator.state.with(|state| state.get(&call.id).cloned())?;
-        let summary = leader.summary(&call.id, &producer, self.cluster.now_ms());
+        let summary = leader.summary(&call.id, &producer, self.cluster.liveness().now_ms());
         let image = self.router.image();
         let active = producer.active.iter().filter(|_| summary.state.is_active());
         let participants: Vec<_> =
@@ -285,7 +285,7 @@ impl Serve<ListTransactions> for Transactions {
             Some(after) if after >= prefix.as_str() => Bound::Excluded(after),
             Some(_) | None => Bound::Included(prefix.as_str()),
         };
-        let now_ms = self.cluster.now_ms();
+        let now_ms = self.cluster.liveness().now_ms();
         Ok(leader.coordinator.state.with(|state| {
             let ids = state.iter_from(start).take_while(|(id, _)| id.as_str().starts_with(&prefix));
             ids.map(|(id, producer)| leader.summary(id, producer, now_ms))

@@ -253,8 +253,8 @@ impl Transactions {
         term: u64,
         expiration: Duration,
     ) -> Vec<Action> {
-        let may_expire = self.cluster.has_compared_clocks();
-        let now_ms = self.cluster.now_ms();
+        let may_expire = self.cluster.liveness().has_compared_clocks();
+        let now_ms = self.cluster.liveness().now_ms();
         let idle_before_ms =
             now_ms.saturating_sub(i64::try_from(expiration.as_millis()).unwrap_or(i64::MAX));
         coordinator.state.with(|state| {

@@ -135,7 +135,7 @@ impl Transactions {
             protocol: *protocol,
             ticket,
             serial,
-            now_ms: self.cluster.now_ms(),
+            now_ms: self.cluster.liveness().now_ms(),
             check: check.clone(),
         };
         self.replicas.start_produce(target, produce, is_in_order, Some(Box::new(enlistment))).await

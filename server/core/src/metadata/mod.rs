@@ -50,6 +50,9 @@ pub use settings::Settings;
 
 use storage::GroupId;
 
+/// The supported replication factors. They are odd, because an even count tolerates no additional
+/// failure.
+pub const REPLICATION_FACTORS: &[u32] = &[1, 3, 5];
 /// The Raft group that replicates the cluster metadata.
 pub const METADATA_GROUP: GroupId = GroupId::ZERO;
 

@@ -53,10 +53,10 @@ pub(super) async fn alter(
         let message = "a successor is allowed only with the state leaving";
         return Err(as_body_error(Error::new(ErrorKind::InvalidRequest, message)));
     }
-    let state = (change.state, change.successor.map(NodeId));
+    let target = (change.state, change.successor.map(NodeId));
     let current_view = || cluster.view().brokers.into_iter().find(|view| view.id == broker.0);
     let before = current_view();
-    cluster.set_broker_state(broker, state, deadline).await.map_err(as_body_error)?;
+    state.broker.moves().set_broker_state(broker, target, deadline).await.map_err(as_body_error)?;
     // A leaving broker without replicas may have been removed already.
     let removed = before.map(|view| BrokerView {
         state: change.state.name().to_owned(),
@@ -78,7 +78,7 @@ pub(super) async fn remove(
     QueryParams(query): QueryParams<TimeParams>,
 ) -> Result<StatusCode, Error> {
     let broker = broker_id(&path)?;
-    state.broker.cluster().remove_broker(broker, state.deadline(query.timeout_ms)?).await?;
+    state.broker.moves().remove_broker(broker, state.deadline(query.timeout_ms)?).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -106,7 +106,7 @@ pub(super) async fn safe_to_stop(
     State(state): State<HttpState>,
     path: NamedPathParams,
 ) -> Result<Json<StopCheck>, Error> {
-    let (view, reasons) = state.broker.cluster().safe_to_stop(broker_id(&path)?).await?;
+    let (view, reasons) = state.broker.health().safe_to_stop(broker_id(&path)?).await?;
     Ok(Json(StopCheck { view, reasons }))
 }
 

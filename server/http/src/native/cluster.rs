@@ -93,16 +93,16 @@ pub(super) async fn health(
     principal: RequestPrincipal,
     QueryParams(query): QueryParams<HealthParams>,
 ) -> Json<HealthReport> {
-    let health = state.broker.cluster().health_report(query.blocking_age_ms());
+    let health = state.broker.health().health_report(query.blocking_age_ms());
     let tiers = state.broker.tiering().cluster_status();
     let schedules =
         join(state.broker.queues().schedule_warnings(), state.broker.holds().held_topics());
     let shows_values = principal.may_cluster(Operation::DescribeConfigs);
-    let settings = state.broker.cluster().setting_warnings(shows_values);
+    let settings = state.broker.health().setting_warnings(shows_values);
     let (mut health, tiers, limits, (schedules, held), settings) =
         join5(health, tiers, state.broker.limit_warnings(), schedules, settings).await;
     let is_visible = |topic: &str| principal.sees(ResourceKind::Topic, topic);
-    health.warnings.extend(state.broker.replicas().disk_warnings(is_visible));
+    health.warnings.extend(state.broker.replicas().disks().disk_warnings(is_visible));
     health.warnings.extend(limits.into_iter().chain(schedules).chain(settings));
     health
         .warnings
@@ -126,5 +126,5 @@ pub(super) struct ClusterCertificates {
     responses((status = 200, description = "The certificates by broker", body = ClusterCertificates))
 )]
 pub(super) async fn certificates(State(state): State<HttpState>) -> Json<ClusterCertificates> {
-    Json(ClusterCertificates { brokers: state.broker.cluster().certificates().await })
+    Json(ClusterCertificates { brokers: state.broker.health().certificates().await })
 }

@@ -50,7 +50,7 @@ pub(super) async fn inventory(
     State(state): State<HttpState>,
     principal: RequestPrincipal,
 ) -> Result<impl IntoResponse, Error> {
-    let mut inventory = state.broker.cluster().inventory().await?;
+    let mut inventory = state.broker.census().inventory().await?;
     let topics = &mut inventory.topics;
     let hidden =
         topics.extract_if(.., |topic| !principal.sees(ResourceKind::Topic, &topic.name)).count();

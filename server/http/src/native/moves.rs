@@ -107,7 +107,7 @@ pub(super) struct CancelMovesParams {
     responses((status = 200, description = "The moves", body = Moves))
 )]
 pub(super) async fn list(State(state): State<HttpState>) -> Json<Moves> {
-    Json(Moves { moves: state.broker.cluster().moves().await })
+    Json(Moves { moves: state.broker.moves().moves().await })
 }
 
 /// Lists the reasons why necessary moves cannot start.
@@ -118,7 +118,7 @@ pub(super) async fn list(State(state): State<HttpState>) -> Json<Moves> {
     responses((status = 200, description = "The obstacles", body = MoveObstacles))
 )]
 pub(super) async fn obstacles(State(state): State<HttpState>) -> Json<MoveObstacles> {
-    Json(MoveObstacles { obstacles: state.broker.cluster().placement_obstacles().await })
+    Json(MoveObstacles { obstacles: state.broker.health().placement_obstacles().await })
 }
 
 /// Starts moving partitions to other brokers.
@@ -141,12 +141,11 @@ pub(super) async fn begin(
     }
     let dry_run = body.dry_run;
     let request = move_request(body).map_err(as_body_error)?;
-    let cluster = state.broker.cluster();
     let moves = if dry_run {
-        cluster.preview_moves(&request).await.map_err(as_body_error)?
+        state.broker.moves().preview_moves(&request).await.map_err(as_body_error)?
     } else {
         let deadline = state.deadline(query.timeout_ms)?;
-        cluster.move_replicas(request, deadline).await.map_err(as_body_error)?
+        state.broker.moves().move_replicas(request, deadline).await.map_err(as_body_error)?
     };
     Ok(Json(Planned { moves, obstacles: Vec::new() }))
 }
@@ -197,14 +196,13 @@ pub(super) async fn balance(
     QueryParams(query): QueryParams<TimeParams>,
     JsonBody(body): JsonBody<BalanceWanted>,
 ) -> Result<Json<Planned>, Error> {
-    let cluster = state.broker.cluster();
-    let request = cluster.plan_balance().await;
+    let request = state.broker.moves().plan_balance().await;
     let moves = if body.dry_run {
-        cluster.plan_moves(&request)?
+        state.broker.moves().plan_moves(&request)?
     } else {
-        cluster.move_replicas(request, state.deadline(query.timeout_ms)?).await?
+        state.broker.moves().move_replicas(request, state.deadline(query.timeout_ms)?).await?
     };
-    Ok(Json(Planned { moves, obstacles: cluster.placement_obstacles().await }))
+    Ok(Json(Planned { moves, obstacles: state.broker.health().placement_obstacles().await }))
 }
 
 /// Cancels moves, leaving the replicas on their original brokers.
@@ -226,6 +224,6 @@ pub(super) async fn call_off(
     };
     let deadline = state.deadline(query.timeout_ms)?;
     let request = MoveRequest::CallOff(partitions);
-    let moves = state.broker.cluster().move_replicas(request, deadline).await?;
+    let moves = state.broker.moves().move_replicas(request, deadline).await?;
     Ok(Json(Planned { moves, obstacles: Vec::new() }))
 }

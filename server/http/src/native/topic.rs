@@ -151,7 +151,7 @@ pub(super) async fn alter(
     }
     if let Some(factor) = change.replication_factor {
         let request = MoveRequest::ReplicationFactor { topic: name.clone(), factor };
-        state.broker.cluster().move_replicas(request, deadline).await.map_err(as_body_error)?;
+        state.broker.moves().move_replicas(request, deadline).await.map_err(as_body_error)?;
     }
     Ok(report.with(match change.partitions {
         Some(count) => {

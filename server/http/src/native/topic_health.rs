@@ -64,9 +64,11 @@ pub(super) async fn topic_health(
     principal: RequestPrincipal,
     QueryParams(query): QueryParams<HealthParams>,
 ) -> Json<UnhealthyTopics> {
-    let cluster = state.broker.cluster();
-    let (health, blockers) =
-        join(cluster.replication_health(), cluster.blockers(query.blocking_age_ms())).await;
+    let (health, blockers) = join(
+        state.broker.health().replication_health(),
+        state.broker.health().blockers(query.blocking_age_ms()),
+    )
+    .await;
     let mut topics: BTreeMap<String, TopicHealth> = BTreeMap::new();
     let mut add = |names: &[RaftGroupName], list: fn(&mut TopicHealth) -> &mut Vec<u32>| {
         for TopicPartition { topic, partition } in names.iter().filter_map(RaftGroupName::partition)

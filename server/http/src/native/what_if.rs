@@ -34,7 +34,7 @@ pub(super) async fn what_if(
 ) -> Result<Json<FailureReport>, Error> {
     let (brokers, racks) = brokers_and_racks(query)?;
     let cluster = state.broker.cluster();
-    let mut report = cluster.what_if(&brokers, &racks).await?;
+    let mut report = state.broker.health().what_if(&brokers, &racks).await?;
     let image = cluster.metadata();
     let is_visible = |topic: &str| principal.sees(ResourceKind::Topic, topic);
     for scenario in &mut report.scenarios {

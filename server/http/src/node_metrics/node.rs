@@ -39,7 +39,7 @@ impl Collector for NodeMetrics {
         storage(&mut out, &metrics.storage)?;
         disk(&mut out, &metrics)?;
         let help = "Topics that are filling the low data disk, and are rejected first";
-        let runaways = to_u64(self.broker.replicas().runaway_count());
+        let runaways = to_u64(self.broker.replicas().disks().runaway_count());
         gauge(&mut out, "storage_runaway_topics", help, runaways)?;
         let help = "Size of the database in state/, including the space that it has freed";
         gauge(&mut out, "storage_state_bytes", help, self.broker.state_bytes())?;
@@ -84,9 +84,14 @@ fn cluster(
     )?;
     let node = broker.cluster().node();
     let help = "Whether the disk of this node has stalled";
-    gauge(out, "storage_disk_stalled", help, u64::from(broker.cluster().is_stalled(node)))?;
+    gauge(
+        out,
+        "storage_disk_stalled",
+        help,
+        u64::from(broker.cluster().liveness().is_stalled(node)),
+    )?;
     let help = "Whether this node is starved of CPU time, unlike its peers";
-    gauge(out, "runtime_starved", help, u64::from(broker.cluster().is_starved(node)))?;
+    gauge(out, "runtime_starved", help, u64::from(broker.cluster().liveness().is_starved(node)))?;
     gauge(out, "brokers", "Brokers in the cluster", to_u64(cluster.brokers.len()))?;
     gauge(out, "brokers_alive", "Brokers that this node can reach", to_u64(alive))?;
     gauge(out, "topics", "Topics in the cluster", to_u64(metrics.topics))?;
@@ -152,7 +157,7 @@ fn raft_groups(out: &mut DescriptorEncoder<'_>, metrics: &Metrics) -> Result<(),
 fn comparisons(out: &mut DescriptorEncoder<'_>, broker: &Broker) -> Result<(), fmt::Error> {
     let comparisons = &broker.repairs().comparisons;
     let help = "Local leaders whose replicas have different records or state";
-    gauge(out, "raft_groups_differing", help, to_u64(broker.cluster().differing_groups().len()))?;
+    gauge(out, "raft_groups_differing", help, to_u64(broker.census().differing_groups().len()))?;
     let help = "Records that local leaders have compared with other replicas";
     counter(out, "raft_compared_records", help, comparisons.compared_records())?;
     let help = "Comparisons in which local leaders have found a new difference";

@@ -67,7 +67,7 @@ pub(super) async fn list(
     TopicPath(topic): TopicPath,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
-    let partitions = state.broker.cluster().describe(&topic).await?.partitions;
+    let partitions = state.broker.census().describe(&topic).await?.partitions;
     let partitions: Vec<Partition> = partitions.into_iter().map(Partition::from).collect();
     respond(&headers, &partitions)
 }
@@ -88,7 +88,7 @@ pub(super) async fn describe(
     PartitionPath(topic, partition): PartitionPath,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
-    let partitions = state.broker.cluster().describe(&topic).await?.partitions;
+    let partitions = state.broker.census().describe(&topic).await?.partitions;
     let found = partitions.into_iter().find(|view| view.partition == partition.0);
     let found = found.ok_or_else(|| {
         let message = format!("topic {topic} has no partition {partition}");

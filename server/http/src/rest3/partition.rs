@@ -16,7 +16,7 @@ pub(super) async fn find_partition(
     topic: &TopicName,
     partition: PartitionId,
 ) -> Result<PartitionView, Error> {
-    let partitions = state.broker.cluster().describe(topic).await?.partitions;
+    let partitions = state.broker.census().describe(topic).await?.partitions;
     let found = partitions.into_iter().find(|view| view.partition == partition.0);
     found.ok_or_else(|| {
         let message = format!("topic {topic} has no partition {partition}");
@@ -53,7 +53,7 @@ pub(super) async fn list(
     links: Links,
     TopicPath(topic): TopicPath,
 ) -> Result<Json<List>, Error> {
-    let partitions = state.broker.cluster().describe(&topic).await?.partitions;
+    let partitions = state.broker.census().describe(&topic).await?.partitions;
     let resources =
         partitions.iter().map(|view| partition_resource(&links, &topic, view)).collect::<Vec<_>>();
     Ok(Json(links.list("KafkaPartitionList", &format!("/topics/{topic}/partitions"), resources)))

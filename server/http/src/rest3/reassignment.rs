@@ -27,7 +27,7 @@ fn reassignment_resource(links: &Links, reassignment: &MoveView) -> Option<Value
 }
 
 async fn reassignments(state: &HttpState, links: &Links, topic: Option<&str>) -> Vec<Value> {
-    let mut moves = state.broker.cluster().moves().await;
+    let mut moves = state.broker.moves().moves().await;
     moves.retain(|reassignment| topic.is_none() || reassignment.topic.as_deref() == topic);
     moves.iter().filter_map(|reassignment| reassignment_resource(links, reassignment)).collect()
 }

@@ -178,7 +178,7 @@ fn broker_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, T
         ("broker.id", Some(broker_id.clone()), INTEGER),
         (
             "default.replication.factor",
-            Some(cluster.default_replication_factor().to_string()),
+            Some(client.broker().census().default_replication_factor().to_string()),
             INTEGER,
         ),
         ("delete.topic.enable", Some("true".to_owned()), BOOLEAN),

@@ -212,8 +212,9 @@ fn topic_metadata(
 /// Returns the replicas whose brokers are down. One that is in sync with its leader is up, even if
 /// this node cannot reach it.
 fn offline_replicas(client: &Client, replicas: &[NodeId], in_sync: &[NodeId]) -> Vec<i32> {
-    let is_down =
-        |node: &NodeId| !in_sync.contains(node) && !client.broker().cluster().is_responsive(*node);
+    let is_down = |node: &NodeId| {
+        !in_sync.contains(node) && !client.broker().cluster().liveness().is_alive(*node)
+    };
     replicas.iter().copied().filter(is_down).map(lookup::node_id).collect()
 }
 
@@ -296,7 +297,7 @@ async fn describe_topic(client: &Client, name: String) -> partitions::ResponseTo
     if !client.may_topic(&name, Operation::Describe) {
         return error_entry(ErrorCode::TOPIC_AUTHORIZATION_FAILED, name);
     }
-    let view = match client.broker().cluster().describe(&topic).await {
+    let view = match client.broker().census().describe(&topic).await {
         Ok(view) => view,
         Err(error) => return error_entry(errors::of_partition(&error), name),
     };

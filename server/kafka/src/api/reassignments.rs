@@ -34,7 +34,7 @@ pub(crate) async fn list(
         .topics
         .map(|topics| topics.into_iter().map(|it| (it.name, it.partition_indexes)).collect());
     let mut topics: BTreeMap<String, Vec<OngoingPartitionReassignment>> = BTreeMap::new();
-    for reassignment in client.broker().cluster().moves().await {
+    for reassignment in client.broker().moves().moves().await {
         let MoveView { topic: Some(topic), partition: Some(partition), from, to, .. } =
             reassignment
         else {
@@ -78,7 +78,6 @@ pub(crate) async fn alter(
     if let Err(error) = client.check_cluster(Operation::Alter) {
         return Response { error_code: error.0, ..Response::default() };
     }
-    let cluster = client.broker().cluster();
     let deadline = deadline(request.timeout_ms);
     let mut moves = Vec::new();
     let mut cancellations = Vec::new();
@@ -89,7 +88,7 @@ pub(crate) async fn alter(
             let index = partition.partition_index;
             let validated =
                 to_move_request(&topic.name, index, partition.replicas).and_then(|planned| {
-                    cluster.plan_moves(&planned)?;
+                    client.broker().moves().plan_moves(&planned)?;
                     Ok(planned)
                 });
             let (error_code, error_message) = match validated {
@@ -116,7 +115,7 @@ pub(crate) async fn alter(
     let moves = (!moves.is_empty()).then_some(MoveRequest::Partitions(moves));
     let cancellations = (!cancellations.is_empty()).then_some(MoveRequest::CallOff(cancellations));
     for request in moves.into_iter().chain(cancellations) {
-        if let Err(error) = cluster.move_replicas(request, deadline).await {
+        if let Err(error) = client.broker().moves().move_replicas(request, deadline).await {
             response.error_code = reassignment_code(&error).0;
             response.error_message = Some(error.message);
         }
@@ -171,7 +170,7 @@ pub(crate) async fn unregister(
     let (error_code, error_message) = if cluster.metadata().broker(id).is_none() {
         (ErrorCode::BROKER_ID_NOT_REGISTERED, Some(format!("there is no broker {id}")))
     } else {
-        match cluster.remove_broker(id, deadline(UNREGISTER_TIMEOUT_MS)).await {
+        match client.broker().moves().remove_broker(id, deadline(UNREGISTER_TIMEOUT_MS)).await {
             Ok(()) => (ErrorCode::NONE, None),
             Err(error) if errors::is_temporary(error.kind) => {
                 (errors::of_controller(&error), Some(error.message))

@@ -114,7 +114,7 @@ impl Pod {
             let brokers = vec![NodeId(self.node)];
             let request = MoveRequest::Away { brokers, to: None, cause: MoveCause::Repair };
             let deadline = Instant::now() + CHANGE_TIMEOUT;
-            drop(Box::pin(server.broker().cluster().move_replicas(request, deadline)).await);
+            drop(Box::pin(server.broker().moves().move_replicas(request, deadline)).await);
         }
         format!("it cannot be decommissioned yet: {reason}")
     }
@@ -139,8 +139,8 @@ impl Pod {
             return Ok(());
         }
         let deadline = Instant::now() + CHANGE_TIMEOUT;
-        let cluster = server.broker().cluster();
-        let change = cluster.set_broker_state(NodeId(self.node), (state, None), deadline);
+        let change =
+            server.broker().moves().set_broker_state(NodeId(self.node), (state, None), deadline);
         Box::pin(change).await.map_err(|error| error.message)
     }
 }

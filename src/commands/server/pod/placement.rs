@@ -55,7 +55,7 @@ impl Pod {
                     tracing::warn!(
                         "the external address is now {address}, so this node restarts once that is safe"
                     );
-                    let check = server.broker().cluster().safe_to_stop(NodeId(self.node));
+                    let check = server.broker().health().safe_to_stop(NodeId(self.node));
                     if Box::pin(check).await.is_ok_and(|(view, _)| view.in_the_way.is_empty()) {
                         return;
                     }

@@ -40,7 +40,7 @@ async fn a_lagging_replica_is_reported_by_every_node() {
     let replicas = [1, 2, 3].map(NodeId).into();
     let moves = vec![PartitionMove { topic: topic("t"), partition: PartitionId(0), replicas }];
     let request = MoveRequest::Partitions(moves);
-    cluster.broker(0).cluster().move_replicas(request, deadline()).await.unwrap();
+    cluster.broker(0).moves().move_replicas(request, deadline()).await.unwrap();
     wait_until_reported(&cluster, &[1, 2, 3], &[]).await;
 
     cluster.stop_node(2).await;

@@ -267,7 +267,7 @@ impl Cluster {
         for leaders in &mut leaders {
             sleep(IDLE_TIME).await;
             for (leader, broker) in self.brokers() {
-                let led = broker.cluster().led_partitions().await.into_iter();
+                let led = broker.census().led_partitions().await.into_iter();
                 let led = led.filter(|it| it.topic == topic.as_str());
                 leaders.extend(led.map(|it| (it.partition, (leader, it.leader_epoch))));
             }

@@ -305,7 +305,7 @@ impl Cluster {
         let trace = Arc::clone(&self.trace);
         self.tasks.spawn(async move {
             let deadline = Instant::now() + Duration::from_secs(5);
-            let outcome = broker.cluster().move_replicas(moves, deadline).await;
+            let outcome = broker.moves().move_replicas(moves, deadline).await;
             trace.record(format_args!("move result: {:?}", outcome.map(drop)));
         });
     }
@@ -439,7 +439,7 @@ impl Cluster {
         let mut is_moving = false;
         let mut has_controller = false;
         for (_, broker) in self.brokers() {
-            let led_here = broker.cluster().led_partitions().await;
+            let led_here = broker.census().led_partitions().await;
             led += led_here.len();
             is_behind |= led_here.iter().any(|partition| partition.in_sync < partition.replicas);
             let image = broker.cluster().metadata();
@@ -490,7 +490,7 @@ impl Cluster {
             }
         }
         for (id, broker) in &brokers {
-            let health = broker.cluster().health_report(BLOCKING_AGE_MS).await;
+            let health = broker.health().health_report(BLOCKING_AGE_MS).await;
             if !health.healthy {
                 return Some(format!("node {id} reports: {:?}", health.reasons));
             }
@@ -500,7 +500,7 @@ impl Cluster {
             if tier.error.is_some() || has_failure {
                 return Some(format!("node {id} reports a failure of tiered storage: {tier:?}"));
             }
-            let moves = broker.cluster().moves().await;
+            let moves = broker.moves().moves().await;
             if !moves.is_empty() {
                 return Some(format!("node {id} reports pending moves: {moves:?}"));
             }

@@ -203,13 +203,13 @@ impl Cluster {
             Step::Finalize { level } if image.software().level == level => {}
             Step::Remove => {
                 self.send_admin(move |broker, deadline| async move {
-                    broker.cluster().remove_broker(node, deadline).await
+                    broker.moves().remove_broker(node, deadline).await
                 });
                 return false;
             }
             Step::Become(state) => {
                 self.send_admin(move |broker, deadline| async move {
-                    broker.cluster().set_broker_state(node, (state, None), deadline).await
+                    broker.moves().set_broker_state(node, (state, None), deadline).await
                 });
                 return false;
             }

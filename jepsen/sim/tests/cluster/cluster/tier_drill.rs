@@ -197,7 +197,7 @@ impl Cluster {
             let only = PartitionMove { topic: topic.clone(), partition, replicas: vec![node] };
             let (_, broker) = self.brokers().next().unwrap();
             let moves = MoveRequest::Partitions(vec![only]);
-            broker.cluster().move_replicas(moves, Instant::now() + CHANGE_TIMEOUT).await.unwrap();
+            broker.moves().move_replicas(moves, Instant::now() + CHANGE_TIMEOUT).await.unwrap();
             self.settle().await;
         }
     }
@@ -229,7 +229,7 @@ impl Cluster {
             .flat_map(|it| &it.partitions)
             .flat_map(|partition| &partition.unreadable);
         assert!(unreadable.any(|it| it.first_offset == 0), "a missing object is not reported");
-        let health = broker.cluster().health_report(BLOCKING_AGE_MS).await;
+        let health = broker.health().health_report(BLOCKING_AGE_MS).await;
         assert!(health.broken.is_empty(), "a missing object stopped replicas: {:?}", health.broken);
     }
 }

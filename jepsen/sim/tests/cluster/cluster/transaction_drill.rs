@@ -214,7 +214,7 @@ impl Cluster {
         let (_, broker) = self.brokers().next().unwrap();
         let deadline = Instant::now() + CHANGE_TIMEOUT;
         let moves = MoveRequest::Partitions(moves.into());
-        broker.cluster().move_replicas(moves, deadline).await.unwrap();
+        broker.moves().move_replicas(moves, deadline).await.unwrap();
         self.settle().await;
         let mut scene = Scene { producer, session, successor, is_v2, coordinator, remote };
         scene.write(&[LOCAL, REMOTE], INITIAL).await;

@@ -138,7 +138,9 @@ impl Repairs {
     async fn look_for_divergence(&self, group: &Group) -> Option<()> {
         let mut followers = group.replicas()?.into_iter();
         let is_refused = followers.any(|follower| {
-            follower.voter && !follower.alive && self.cluster.is_alive(follower.member.node)
+            follower.voter
+                && !follower.alive
+                && self.cluster.liveness().is_alive(follower.member.node)
         });
         if is_refused && group.differences().is_empty() {
             let effort = Effort { patience: Duration::ZERO, ..Effort::BACKGROUND };

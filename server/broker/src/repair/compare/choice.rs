@@ -6,11 +6,11 @@
 
 use super::calls::{Condemned, RepairFrom};
 use super::session::all_members;
-use crate::cluster::{Change, MEASURE_TIMEOUT, MoveRequest, difference_view};
+use crate::census::{MEASURE_TIMEOUT, difference_view};
+use crate::cluster::{Change, MoveRequest};
 use crate::repair::Repairs;
 use crate::repair::rebuild::plan_rebuild;
-use crate::routing::METADATA_TIMEOUT;
-use crate::routing::{NotServed, Serve, Target};
+use crate::routing::{METADATA_TIMEOUT, NotServed, Serve, Target};
 use protocol::api::{ReplicaDifference, ReplicaRepair};
 use raft::{Difference, Group, GroupId, Member, NodeId};
 use server_core::error::{Error, ErrorKind};
@@ -76,10 +76,10 @@ impl Repairs {
     }
 
     pub(in crate::repair) async fn keep_replacing_condemned(self: Arc<Self>) {
-        self.cluster.await_caught_up().await;
+        self.cluster.standing().await_caught_up().await;
         loop {
             sleep(CHECK_INTERVAL).await;
-            for group in self.cluster.differing_groups() {
+            for group in self.census.differing_groups() {
                 // Share the differences in every round, because a new or returned replica may be
                 // the next leader.
                 self.share_differences(&group, &all_members(&group).unwrap_or_default()).await;
@@ -97,11 +97,12 @@ impl Repairs {
             && image.under_replicated().all(|it| it.group != id)
             && !differences.is_distrusted(group.member());
         // Replace an unreachable replica first, because the others form the quorum.
-        let next = differences.condemned.iter().min_by_key(|it| self.cluster.is_alive(it.node));
+        let next =
+            differences.condemned.iter().min_by_key(|it| self.cluster.liveness().is_alive(it.node));
         let Some(&next) = next.filter(|_| is_ready) else { return Ok(()) };
         self.check_repair(id, group.member(), &BTreeSet::from([next])).await?;
         let change = Change::Move(MoveRequest::Rebuild(vec![(id, next)]));
-        self.cluster.try_change(change).await.map_or(Ok(()), |error| Err(error.into()))
+        self.controller.try_change(change).await.map_or(Ok(()), |error| Err(error.into()))
     }
 
     /// Checks that `source` is intact and stays, and that `condemned` can be replaced.
@@ -114,13 +115,13 @@ impl Repairs {
         // Stale metadata may list other voters, and so hide a replica that cannot be replaced.
         let image = self.router.confirm_image(Instant::now() + METADATA_TIMEOUT).await?;
         let voters = image.target_members(group).unwrap_or_default().voters;
-        let reports = self.cluster.gather_status(&image, None).await;
+        let reports = self.census.gather_status(&image, None).await;
         if !voters.contains(&source) {
             return Err(RepairObstacle::Moving);
         } else if !reports.is_replica_healthy(source.node, group) {
             return Err(RepairObstacle::Unhealthy);
         }
-        let snapshot = self.cluster.snapshot_with_logs(&image, MEASURE_TIMEOUT).await;
+        let snapshot = self.census.snapshot_with_logs(&image, MEASURE_TIMEOUT).await;
         // Check the responses too, because a node that has just started counts brokers as live
         // before it has reached them.
         let responds = |node: &NodeId| !reports.unresponsive.contains(node);
@@ -129,7 +130,7 @@ impl Repairs {
         for &member @ Member { node, .. } in condemned.intersection(&voters) {
             let has_spare = plan_rebuild(&image, &snapshot, (group, member))
                 .is_some_and(|nodes| nodes.len() >= voters.len() && nodes.iter().all(is_available));
-            let is_ample = self.replicas.low_disk_usage(node).is_none();
+            let is_ample = self.replicas.disks().low_disk_usage(node).is_none();
             if !(has_spare || (is_ample && responds(&node) && snapshot.is_live(&image, node))) {
                 return Err(RepairObstacle::NoSpare(node));
             }

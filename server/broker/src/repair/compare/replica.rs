@@ -34,7 +34,8 @@ impl Repairs {
         let group = group.filter(|group| group.member().incarnation == replica.incarnation);
         let Some(group) = group else {
             const CLOSED: &str = "its replica is not open";
-            let is_opening = self.replicas.reconciliation_backlog(&self.router.image()).is_some();
+            let is_opening =
+                self.replicas.hosted().reconciliation_backlog(&self.router.image()).is_some();
             return Err(if is_opening { busy(CLOSED) } else { unable(CLOSED.to_owned()) });
         };
         match group.health() {
@@ -56,7 +57,7 @@ impl Repairs {
         let log = group.log().clone();
         let incarnation = group.member().incarnation;
         let upto = state.compactions.reached().upto;
-        let now_ms = self.cluster.now_ms();
+        let now_ms = self.cluster.liveness().now_ms();
         blocking(move || PassTimes::update(&log, incarnation, upto, retention, now_ms)).await?
     }
 }
@@ -162,7 +163,7 @@ impl Serve<GetExpiryLimit> for Repairs {
             return Ok(ExpiryLimit(group.watermark().high_watermark));
         }
         let state = self.replicas.replicated(group.id());
-        let state = state.filter(|_| self.cluster.has_compared_clocks());
+        let state = state.filter(|_| self.cluster.liveness().has_compared_clocks());
         let state = state.ok_or_else(|| busy(CATCHING_UP))?;
         let permit = timeout(REPLICA_WAIT, self.comparisons.digests.acquire()).await;
         let _permit = permit.map_err(|_elapsed| busy("its disk is busy"))?;

@@ -4,7 +4,7 @@
 use super::calls::{ComparePage, Page};
 use super::is_leading;
 use super::session::{Effort, Session};
-use crate::cluster::{METADATA_LOG, difference_view};
+use crate::census::{METADATA_LOG, difference_view};
 use crate::repair::Repairs;
 use crate::routing::{NotServed, Serve, Target};
 use protocol::TopicName;

@@ -4,7 +4,7 @@ use super::calls::{GetContents, GetStateDigest, StateDigest};
 use super::replica::CATCHING_UP;
 use super::session::{RETRY_PAUSE, Session};
 use super::sides::{Reply, difference};
-use crate::cluster::difference_view;
+use crate::census::difference_view;
 use raft::{Difference, Index, Member, Subject};
 use server_core::partition::{Contents, Digest};
 use std::ops::Range;

@@ -106,7 +106,7 @@ impl<'a> Session<'a> {
             let mut followers = self.group.replicas().unwrap_or_default();
             followers.retain(|follower| {
                 self.members.contains(&follower.member)
-                    && self.repairs.cluster.is_alive(follower.member.node)
+                    && self.repairs.cluster.liveness().is_alive(follower.member.node)
                     && !self.group.is_caught_up(follower)
             });
             if followers.is_empty() || Instant::now() >= wait_until {
@@ -202,7 +202,10 @@ impl Repairs {
         let mut pause = RETRY_PAUSE;
         loop {
             let is_other = node != self.router.id();
-            if is_other && self.router.node().is_silent(node) && !self.cluster.is_alive(node) {
+            if is_other
+                && self.router.node().is_silent(node)
+                && !self.cluster.liveness().is_alive(node)
+            {
                 return Err(Absence::Unable(UNRESPONSIVE.to_owned()));
             }
             let deadline = Instant::now() + CALL_TIMEOUT;
@@ -214,7 +217,7 @@ impl Repairs {
                     return Err(Absence::Unable(error.message));
                 }
                 Ok(Err(NotServed::NotLeader { .. })) => "it is starting".to_owned(),
-                Err(_) if self.cluster.is_alive(node) => UNRESPONSIVE.to_owned(),
+                Err(_) if self.cluster.liveness().is_alive(node) => UNRESPONSIVE.to_owned(),
                 Err(_) => return Err(Absence::Unable(UNRESPONSIVE.to_owned())),
             };
             if Instant::now() >= retry_until {

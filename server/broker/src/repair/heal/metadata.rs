@@ -1,7 +1,7 @@
 //! Heals the metadata log while the broker starts. Nothing else can run without it.
 
 use super::attempt::Attempt;
-use crate::cluster::METADATA_LOG;
+use crate::census::METADATA_LOG;
 use crate::repair::advice::Context;
 use crate::repair::plan::{Answer, Awaited, Cut, Facts, Step};
 use raft::{Fault, Group, GroupSpec, Member, Node, NodeId};

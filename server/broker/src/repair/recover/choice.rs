@@ -3,7 +3,7 @@
 //! A recovery deletes every replica but its source. It therefore never drops an entry that could
 //! fill a hole in the source, and drops later entries only if the operator has named the source.
 
-use crate::cluster::ReplicaEnd;
+use crate::census::ReplicaEnd;
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;

@@ -1,7 +1,7 @@
 //! Inspects replicas for a recovery, including those that are stopped or cannot be opened.
 
 use super::choice::Inspection;
-use crate::cluster::ReplicaEnd;
+use crate::census::ReplicaEnd;
 use crate::repair::Repairs;
 use crate::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use raft::{Fault, GroupId, Index, NodeId, Offset};
@@ -76,10 +76,10 @@ impl Serve<InspectReplicas> for Repairs {
     ) -> Result<Vec<Inspection>, NotServed> {
         let now = Instant::now();
         let verify_until = now + call.verify_for.min(deadline.saturating_duration_since(now));
-        self.replicas.await_reconciled(call.revision, &[], deadline).await?;
+        self.replicas.hosted().await_reconciled(call.revision, &[], deadline).await?;
         let image = self.router.image();
         // A replica that is not open yet must not be taken for a lost one.
-        while let Some(backlog) = self.replicas.reconciliation_backlog(&image) {
+        while let Some(backlog) = self.replicas.hosted().reconciliation_backlog(&image) {
             if Instant::now() >= deadline {
                 return Err(Error::new(ErrorKind::NotReady, backlog).into());
             }
@@ -92,7 +92,7 @@ impl Serve<InspectReplicas> for Repairs {
         let mut all = Vec::new();
         for id in call.groups.into_iter().take(INSPECTED_MAX) {
             let group = node.group(id);
-            let end = group.as_ref().map(|group| self.cluster.log_end(group));
+            let end = group.as_ref().map(|group| self.census.log_end(group));
             let is_cut = group.as_ref().is_some_and(|group| is_below_floor(group.log()));
             let retained_from = group.as_ref().map_or(0, |group| group.watermark().log_start.get());
             let unknown =

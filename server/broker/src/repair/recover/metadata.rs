@@ -2,8 +2,8 @@
 //! `InvalidInput`.
 
 use super::metadata_log::{Contents, Replacement, record_recovery};
-use crate::cluster::Halt;
 use crate::planner::placements;
+use crate::standing::Halt;
 use protocol::api::RECOVERY_EPOCH_STEP;
 use protocol::levels::{FEATURE_LEVEL, FLOOR_LEVEL};
 use raft::{GroupId, Member, NodeId, Position, Term};

@@ -1,6 +1,6 @@
 //! Reads and replaces the metadata log of a stopped node, even if it cannot be opened.
 
-use crate::cluster::Halt;
+use crate::standing::Halt;
 use raft::{EntryKind, Index, Member, Position, Term};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

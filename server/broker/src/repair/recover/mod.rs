@@ -25,7 +25,9 @@ pub(crate) use metadata_log::finish_replacement;
 pub use metadata_log::record_recovery;
 
 use super::Repairs;
-use crate::cluster::{Change, MEASURE_TIMEOUT, RecreateCoordinators};
+use crate::census::MEASURE_TIMEOUT;
+use crate::cluster::Change;
+use crate::controller::RecreateCoordinators;
 use crate::planner::placements;
 use metadata_log::RECOVERIES_FILE;
 use plan::Recovery;
@@ -56,12 +58,12 @@ impl Repairs {
         if let Some(broker) = lost.iter().find(|broker| !is_known(broker)) {
             return Err(refusal(format!("there is no broker {broker}")));
         }
-        if let Some(broker) = self.cluster.first_running(&lost).await {
+        if let Some(broker) = self.census.first_running(&lost).await {
             return Err(refusal(format!("broker {broker} is running, so it is not lost")));
         }
         let scope = Scope { image: &image, lost: &lost, named: named_source(&image, request)? };
         let findings = Box::pin(self.survey_groups(&scope, deadline)).await?;
-        let snapshot = self.cluster.snapshot_with_logs(&image, MEASURE_TIMEOUT).await;
+        let snapshot = self.census.snapshot_with_logs(&image, MEASURE_TIMEOUT).await;
         plan::plan(&scope, &snapshot, request, &findings)
     }
 
@@ -90,8 +92,12 @@ impl Repairs {
         let mut result =
             Box::pin(self.cluster.change(Change::Recover { lost, survivors }, deadline)).await?;
         if !recreated.is_empty() {
-            let created =
-                Box::pin(self.cluster.change(RecreateCoordinators(recreated), deadline)).await?;
+            let created = Box::pin(self.cluster.call_controller(
+                &*self.controller,
+                RecreateCoordinators(recreated),
+                deadline,
+            ))
+            .await?;
             result.revision = created.revision;
             result.groups.extend(created.groups);
         }

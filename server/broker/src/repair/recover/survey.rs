@@ -1,7 +1,7 @@
 //! Gathers the facts about every group that may need a recovery.
 
 use super::choice::{Case, Replica};
-use crate::cluster::ClusterStatusReports;
+use crate::census::ClusterStatusReports;
 use crate::planner::placements;
 use crate::repair::Repairs;
 use raft::{GroupId, NodeId};
@@ -94,7 +94,7 @@ impl Repairs {
         let remaining = || deadline.saturating_duration_since(Instant::now());
         let elected_by = Instant::now() + ELECTION_WAIT.min(remaining() / 3);
         let status = loop {
-            let status = self.cluster.gather_status_within(image, None, STATUS_TIMEOUT).await;
+            let status = self.census.gather_status_within(image, None, STATUS_TIMEOUT).await;
             let may_elect = |it: &&Placement| scope.has_healthy_majority(it, &status);
             if Instant::now() >= elected_by || !scope.troubled(&status).iter().any(may_elect) {
                 break status;
@@ -127,11 +127,11 @@ impl Repairs {
 
         let hosts: BTreeSet<NodeId> =
             findings.cases.keys().flat_map(|it| scope.hosts(*it)).collect();
-        let distrusted = self.cluster.gather_distrusted(&Vec::from_iter(hosts), deadline).await;
+        let distrusted = self.census.gather_distrusted(&Vec::from_iter(hosts), deadline).await;
         let distrusted = distrusted
             .map_err(|broker| Error::new(ErrorKind::PolicyViolation, describe_silence(broker)))?;
         // Replicas may have healed while the logs were read.
-        let status = self.cluster.gather_status_within(image, None, STATUS_TIMEOUT).await;
+        let status = self.census.gather_status_within(image, None, STATUS_TIMEOUT).await;
         for (group, case) in &mut findings.cases {
             case.has_leader = has_leader(&status, *group);
             for replica in &mut case.replicas {

@@ -2,7 +2,7 @@
 
 use super::choice::{Case, Choice, Inspection, Replica};
 use super::wording::{describe_dropped, describe_obstacle, describe_warning};
-use crate::cluster::ReplicaEnd;
+use crate::census::ReplicaEnd;
 use crate::repair::tests::{Line, check};
 use raft::{GroupId, NodeId};
 

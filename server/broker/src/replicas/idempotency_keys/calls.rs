@@ -1,6 +1,6 @@
 //! The calls for idempotency keys, and how a partition's leader serves them.
 
-use crate::replicas::disks::Priority;
+use crate::disks::Priority;
 use crate::replicas::leader_append::{durability, out_of_sequence};
 use crate::replicas::request::Writer;
 use crate::replicas::{AppendBatch, Appending, GetTail, Produced, Replicas};
@@ -173,7 +173,7 @@ impl Serve<ClaimIdempotencyKey> for Replicas {
             topic.settings.check_not_registry("write to")?;
             // Use high priority, because a claim is small and may precede a dead letter or records
             // for another partition.
-            self.check_disk_space(target, Priority::High)?;
+            self.disks.check_disk_space(target, Priority::High)?;
             self.copies.admit_writer(&target.name, topic.id, deadline).await?;
         }
         match partition.claim_key(claim, &producers, deadline).await {

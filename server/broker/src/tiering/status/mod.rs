@@ -1,7 +1,7 @@
 //! Reports the sizes, the lag and the failures of tiered partitions.
 
 use super::Tiering;
-use crate::cluster::has_tiered_topic;
+use crate::controller::has_tiered_topic;
 use crate::replicas::LocalPartition;
 use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use serde::{Deserialize, Serialize};
