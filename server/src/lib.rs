@@ -1,12 +1,13 @@
 //! A node of Ottla, a replicated, partitioned event log. Each partition is one Raft group.
 //! [`Server`] starts one.
 //!
-//! The node is built from four crates that are private to the workspace:
+//! The node is built from five crates that are private to the workspace:
 //!
 //! ```text
 //!   server                      starts and stops the node, and owns every task
 //!   server-http, server-kafka   translate requests to broker calls, and results to responses
-//!   server-broker               the single interface to the cluster, on any node
+//!   server-admin                administers the cluster, and assembles the broker
+//!   server-broker               the data path, on any node
 //!   server-core                 the replicated state machines, the settings, and security
 //! ```
 //!

@@ -22,10 +22,8 @@ use futures::future::BoxFuture;
 use node_security::NodeSecurity;
 use raft::transport::Endpoint;
 use raft::{ClusterSecret, NodeId, Timing};
-use server_broker::{
-    AccessOptions, Broker, BrokerLimits, BrokerOptions, LoginPolicy, NodeFingerprint,
-    connections_max, release_unused_directory,
-};
+use server_admin::{Broker, BrokerLimits, BrokerOptions, NodeFingerprint, connections_max};
+use server_broker::{AccessOptions, LoginPolicy, release_unused_directory};
 use server_core::config::{Config, Engine, KafkaListener, LiveConfig};
 use server_core::memory::MemoryBudgets;
 use server_core::metadata::Listeners;
@@ -33,8 +31,8 @@ use server_core::metadata::identity::{self, Identity};
 use server_core::security::{Tls, tls};
 use server_core::tasks::{Tasks, blocking};
 use server_core::tier::ObjectStore;
-use server_http::{self as http, Console, HostPolicy, HttpOptions, Limits, OtherMetrics};
-use server_kafka::{self as kafka, KafkaMetrics, KafkaOptions};
+use server_http::{Console, HostPolicy, HttpOptions, Limits, OtherMetrics};
+use server_kafka::{KafkaMetrics, KafkaOptions};
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -44,6 +42,7 @@ use storage::disk::RealDisk;
 use storage::{EngineKind, Fault, SpaceOptions, Store, StoreOptions, fault};
 use tokio::sync::Notify;
 use tokio::time::{Instant, MissedTickBehavior, interval};
+use {server_http as http, server_kafka as kafka};
 
 /// The interval between checks for a failed disk or metadata group.
 const FAILURE_POLL_INTERVAL: Duration = Duration::from_millis(250);

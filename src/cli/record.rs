@@ -27,7 +27,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::value::RawValue;
-use server_http::{decoded, objects};
+use server_core::{decoded_form, strict_json};
 use std::borrow::Cow;
 
 /// A record that can be printed, whether it is owned or borrowed from a batch.
@@ -275,7 +275,7 @@ struct JsonInputLine<'a> {
     timestamp: Option<&'a RawValue>,
     #[serde(borrow, default)]
     key: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "decoded::present")]
+    #[serde(borrow, default, deserialize_with = "decoded_form::present")]
     value: Option<&'a RawValue>,
     #[serde(default)]
     value_source: Option<String>,
@@ -310,20 +310,22 @@ fn is_json_record(line: &[u8]) -> bool {
 /// Parses a JSON line into a record. The error completes a sentence that starts with the line
 /// number.
 pub(crate) fn parse(line: &[u8]) -> Result<ParsedRecord<'_>, String> {
-    let line: JsonInputLine<'_> = match objects::from_slice(line) {
+    let line: JsonInputLine<'_> = match strict_json::from_slice(line) {
         Ok(line) => line,
         Err(_) if kcat::is_envelope(line) => return kcat::parse(line),
         Err(error) => return Err(format!("is not a JSON record: {error}")),
     };
     let key = decode_field("key", line.key, line.key_encoding)?;
     let value = match (line.value_encoding, line.value, line.value_source) {
-        (Encoding::Json, Some(value), Some(source)) if decoded::is_source_of(&source, value) => {
+        (Encoding::Json, Some(value), Some(source))
+            if decoded_form::is_source_of(&source, value) =>
+        {
             Some(Cow::Owned(source.into_bytes()))
         }
         (encoding, value, _) => decode_field("value", value, encoding)?,
     };
-    decoded::check_unambiguous("key", key.as_deref(), line.key_schema)
-        .and(decoded::check_unambiguous("value", value.as_deref(), line.value_schema))
+    decoded_form::check_unambiguous("key", key.as_deref(), line.key_schema)
+        .and(decoded_form::check_unambiguous("value", value.as_deref(), line.value_schema))
         .map_err(|remedy| format!("is ambiguous: {remedy}"))?;
     let headers = line.headers.unwrap_or_default().into_iter().map(|header| {
         let value =

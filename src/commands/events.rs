@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use protocol::api::EventView;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use server_broker::GapReason;
+use server_core::event_gaps::GapReason;
 use server_core::security::terminal::escape_line;
 use std::collections::BTreeSet;
 use std::time::Duration;

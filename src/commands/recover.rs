@@ -23,7 +23,7 @@ use protocol::api::{RecoveryRequest, RecoveryView};
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use server_broker::StoredPartition;
+use server_admin::StoredPartition;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;

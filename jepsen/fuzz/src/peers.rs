@@ -75,7 +75,7 @@ impl Codec {
 #[cfg(feature = "server")]
 pub fn calls(input: &[u8]) {
     let Some((selector, body)) = input.split_first() else { return };
-    let calls = server_broker::fuzzing::CALLS;
+    let calls = server_admin::fuzzing::CALLS;
     let call = calls[usize::from(*selector) / 2 % calls.len()];
     let round_trip = if selector % 2 == 0 { call.request } else { call.reply };
     check_round_trip(&call.kind, body, |bytes| round_trip(Bytes::copy_from_slice(bytes)));

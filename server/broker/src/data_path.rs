@@ -17,21 +17,21 @@ use thread_safe::ThreadSafe;
 
 /// The components of a broker that requests for records pass through.
 #[derive(ThreadSafe)]
-pub(crate) struct DataPath {
-    pub(crate) router: Arc<Router>,
-    pub(crate) replicas: Arc<Replicas>,
-    pub(crate) cluster: Arc<Cluster>,
-    pub(crate) keys: Arc<Keys>,
-    pub(crate) access: Arc<Access>,
-    pub(crate) groups: Arc<ConsumerGroups>,
-    pub(crate) transactions: Arc<Transactions>,
-    pub(crate) queues: Arc<Queues>,
-    pub(crate) schemas: Schemas,
+pub struct DataPath {
+    pub router: Arc<Router>,
+    pub replicas: Arc<Replicas>,
+    pub cluster: Arc<Cluster>,
+    pub keys: Arc<Keys>,
+    pub access: Arc<Access>,
+    pub groups: Arc<ConsumerGroups>,
+    pub transactions: Arc<Transactions>,
+    pub queues: Arc<Queues>,
+    pub schemas: Schemas,
 }
 
 impl DataPath {
     /// Creates the components above `cluster`.
-    pub(crate) fn new(
+    pub fn new(
         cluster: Arc<Cluster>,
         access: AccessOptions,
         rebalance_delay: Duration,
@@ -78,7 +78,7 @@ impl DataPath {
     }
 
     /// Starts the background tasks, which run until the broker shuts down.
-    pub(crate) fn spawn_tasks(&self, live: &LiveConfig, tasks: &Tasks) {
+    pub fn spawn_tasks(&self, live: &LiveConfig, tasks: &Tasks) {
         let replicas = || Arc::clone(&self.replicas);
         let liveness = || Arc::clone(self.cluster.liveness());
         tasks.spawn("orphaned transactions", Arc::clone(&self.transactions).sweep());

@@ -50,7 +50,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 /// The broker, as the service of its data path sees it.
-pub(crate) trait PeerServiceOwner: Send + Sync {
+pub trait PeerServiceOwner: Send + Sync {
     fn data_path(&self) -> &DataPath;
 
     /// Prepares a call of a kind that the data path does not serve.
@@ -63,19 +63,19 @@ pub(crate) trait PeerServiceOwner: Send + Sync {
 
 /// The broker's side of the transport.
 #[derive(Debug)]
-pub(crate) struct PeerService {
+pub struct PeerService {
     peers: Arc<Peers>,
     /// A weak reference, because the transport must not keep the broker alive.
     owner: OnceLock<Weak<dyn PeerServiceOwner>>,
 }
 
 impl PeerService {
-    pub(crate) fn new(peers: Arc<Peers>) -> Self {
+    pub fn new(peers: Arc<Peers>) -> Self {
         Self { peers, owner: OnceLock::new() }
     }
 
     /// Starts serving calls.
-    pub(crate) fn open(&self, owner: Weak<dyn PeerServiceOwner>) {
+    pub fn open(&self, owner: Weak<dyn PeerServiceOwner>) {
         self.owner.get_or_init(|| owner);
     }
 
@@ -295,10 +295,10 @@ impl PeerService {
 }
 
 /// A call of another broker, before it is decoded.
-pub(crate) struct RawPeerCall<'a> {
-    pub(crate) from: NodeId,
+pub struct RawPeerCall<'a> {
+    pub from: NodeId,
     /// The ID of the caller's disk.
-    pub(crate) disk: Uuid,
+    pub disk: Uuid,
     target: Target,
     body: Bytes,
     owner: &'a dyn PeerServiceOwner,
@@ -312,7 +312,7 @@ pub(crate) struct Terms {
 }
 
 /// A decoded call without its type, so that the code that awaits it is compiled once.
-pub(crate) struct Prepared<'a> {
+pub struct Prepared<'a> {
     permit: Option<Permit>,
     is_once: bool,
     /// Serves the call and encodes its reply.
@@ -320,7 +320,7 @@ pub(crate) struct Prepared<'a> {
 }
 
 impl RawPeerCall<'_> {
-    pub(crate) fn decode<C: Call>(&self) -> Result<(C, Terms), NotServed> {
+    pub fn decode<C: Call>(&self) -> Result<(C, Terms), NotServed> {
         let decoded = decode_request(self.body.clone());
         let (call, context, permit) = decoded.map_err(|error| undecodable(self.from, &error))?;
         if let Some(trace) = context.trace {
@@ -330,7 +330,7 @@ impl RawPeerCall<'_> {
     }
 
     /// Decodes the call, and prepares to serve it with `component`.
-    pub(crate) fn prepare<'a, C: Call>(
+    pub fn prepare<'a, C: Call>(
         &'a self,
         component: &'a impl Serve<C>,
     ) -> Result<Prepared<'a>, NotServed> {
@@ -338,7 +338,7 @@ impl RawPeerCall<'_> {
         Ok(self.prepare_decoded(component, call, terms))
     }
 
-    pub(crate) fn prepare_decoded<'a, C: Call>(
+    pub fn prepare_decoded<'a, C: Call>(
         &'a self,
         component: &'a impl Serve<C>,
         call: C,

@@ -36,7 +36,7 @@ const FORKS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The reason why a node must not run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Halt {
+pub enum Halt {
     /// This member knows the node's id with another disk.
     RejectedBy(NodeId),
     /// The cluster continues from this fork, without entries that the node has.
@@ -44,11 +44,11 @@ pub(crate) enum Halt {
 }
 
 impl Halt {
-    pub(crate) fn read(state: &State) -> io::Result<Option<Self>> {
+    pub fn read(state: &State) -> io::Result<Option<Self>> {
         state.get(Table::Node, HALT_KEY)?.map(|row| codec::decode(&row)).transpose()
     }
 
-    pub(crate) fn clear(state: &State) -> io::Result<()> {
+    pub fn clear(state: &State) -> io::Result<()> {
         state.delete(Table::Node, HALT_KEY)?;
         state.durable_flush()
     }
@@ -97,7 +97,7 @@ pub fn release_unused_directory(store: &Store, node: NodeId) -> io::Result<()> {
 
 /// Fails the start of a node that has halted, and shuts `node` down. It must run before the
 /// metadata group is opened.
-pub(crate) async fn check_not_halted(
+pub async fn check_not_halted(
     node: &Node,
     store: &Store,
     initial_members: &[InitialMember],
@@ -119,7 +119,7 @@ pub(crate) struct GetForks;
 
 declare_call!(GetForks => Vec<Fork>, 239, Safe);
 
-plain_messages!(GetForks, Vec<Fork>);
+plain_messages!(GetForks);
 
 impl Serve<GetForks> for Standing {
     async fn serve(&self, _: &Target, _: GetForks, _: Instant) -> Result<Vec<Fork>, NotServed> {
@@ -148,7 +148,7 @@ pub struct Standing {
 }
 
 impl Standing {
-    pub(crate) fn new(
+    pub fn new(
         router: Arc<Router>,
         replicas: Arc<Replicas>,
         metadata: Group,
@@ -190,7 +190,7 @@ impl Standing {
     }
 
     /// Returns whether every initial member has either accepted this node or is unreachable.
-    pub(crate) fn may_bootstrap(&self) -> bool {
+    pub fn may_bootstrap(&self) -> bool {
         let is_pending = |peer: &NodeId| self.router.node().is_first_dial_pending(*peer);
         !self.initial_members.iter().any(is_pending) && self.check_standing()
     }
@@ -248,7 +248,7 @@ impl Standing {
     }
 
     /// Makes this node shut down because the cluster rejects it.
-    pub(crate) fn shut_down_rejected(&self, reason: String) {
+    pub fn shut_down_rejected(&self, reason: String) {
         // Prefer a halt, because it explains the rejection better and must be stored before the
         // process exits.
         if self.check_standing() {
@@ -268,24 +268,24 @@ impl Standing {
     }
 
     /// Marks this node as not ready, so that clients move to other nodes.
-    pub(crate) fn begin_shutdown(&self) {
+    pub fn begin_shutdown(&self) {
         self.stopping.cancel();
     }
 
     /// Waits until this node has applied all metadata that was committed before it started.
-    pub(crate) async fn await_caught_up(&self) {
+    pub async fn await_caught_up(&self) {
         let mut caught_up = self.caught_up.subscribe();
         // This cannot fail, because `self` owns the sender.
         drop(caught_up.wait_for(|is_caught_up| *is_caught_up).await);
     }
 
     /// Returns whether this node has applied all metadata that was committed before it started.
-    pub(crate) fn is_caught_up(&self) -> bool {
+    pub fn is_caught_up(&self) -> bool {
         *self.caught_up.borrow()
     }
 
     /// Records that this node has caught up with the metadata.
-    pub(crate) fn mark_caught_up(&self) {
+    pub fn mark_caught_up(&self) {
         self.caught_up.send_replace(true);
     }
 
@@ -295,7 +295,7 @@ impl Standing {
     }
 
     /// Returns whether the cluster rejects this node.
-    pub(crate) fn is_rejected(&self) -> bool {
+    pub fn is_rejected(&self) -> bool {
         self.rejection.borrow().is_some()
     }
 

@@ -16,7 +16,8 @@
 //!   memory                 the node's memory limit, and the budgets that follow from it
 //!   stages                 the latency breakdown of a request
 //!   history                the rules and formats that only old data needs
-//!   config error fan_out loss process records tasks
+//!   strict_json decoded_form  the JSON input that the HTTP API and the command line share
+//!   config error event_gaps fan_out loss process records tasks
 //! ```
 //!
 //! This crate is private to the workspace. Other programs use the `server` crate.
@@ -27,7 +28,9 @@ pub mod client_limits;
 pub mod compaction;
 pub mod config;
 pub mod coordinator;
+pub mod decoded_form;
 pub mod error;
+pub mod event_gaps;
 pub mod fan_out;
 mod history;
 pub mod idempotency_archive;
@@ -46,6 +49,7 @@ pub mod retention;
 pub mod security;
 pub mod shared_rounds;
 pub mod stages;
+pub mod strict_json;
 pub mod tasks;
 pub mod tier;
 pub mod transaction;

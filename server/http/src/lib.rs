@@ -76,14 +76,12 @@ use axum::middleware::from_fn_with_state;
 use futures::future::BoxFuture;
 use raft::transport::Endpoint;
 use routes::Routes;
-use server_broker::Broker;
+use server_admin::Broker;
 use state::HttpState;
 use std::io;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-pub use codec::record::decoded;
-pub use codec::strict_json as objects;
 pub use console::Console;
 pub use host::HostPolicy;
 pub use limits::Limits;

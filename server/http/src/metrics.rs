@@ -9,7 +9,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
-use server_broker::Broker;
+use server_admin::Broker;
 use server_core::client_limits::Budget;
 use server_core::security::Tls;
 use std::fmt;

@@ -13,10 +13,12 @@ use axum::extract::{FromRequestParts, Request};
 use axum::http::request::Parts;
 use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method};
 use raft::NodeId;
-use server_broker::{Broker, LogEnds, LoginPolicy};
-use server_core::client_limits::Callers;
-use server_core::client_limits::{Budget, ConcurrencyLimit, ConcurrencyPermit, MemoryPool};
-use server_core::client_limits::{DecompressionLimiter, StreamLimits, UnfinishedBatches};
+use server_admin::Broker;
+use server_broker::{LogEnds, LoginPolicy};
+use server_core::client_limits::{
+    Budget, Callers, ConcurrencyLimit, ConcurrencyPermit, DecompressionLimiter, MemoryPool,
+    StreamLimits, UnfinishedBatches,
+};
 use server_core::error::{Error, ErrorKind};
 use server_core::security::Tls;
 use server_core::tasks::Tasks;

@@ -4,8 +4,8 @@
 //! stopped while a bucket is down.
 
 use protocol::api::{HealthProblemKind, HealthReport};
-use server_broker::{PartitionTierStatus, TierStatus};
-use server_core::tier::MESSAGE_PREFIX;
+use server_admin::TierStatus;
+use server_core::tier::{MESSAGE_PREFIX, PartitionTierStatus};
 
 /// The maximum number of problems of each kind that a report describes.
 const DESCRIBED_MAX: usize = 5;

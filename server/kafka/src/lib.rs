@@ -45,7 +45,7 @@ mod state;
 
 use futures::future::BoxFuture;
 use raft::transport::Endpoint;
-use server_broker::Broker;
+use server_admin::Broker;
 use server_core::security::Tls;
 use state::KafkaState;
 use std::sync::Arc;

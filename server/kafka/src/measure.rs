@@ -2,7 +2,7 @@
 
 use super::frames::Frame;
 use super::state::Client;
-use server_broker::RequestView;
+use server_admin::RequestView;
 use server_core::stages::{Stage, Stages};
 use std::time::Instant;
 

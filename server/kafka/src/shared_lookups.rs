@@ -8,7 +8,8 @@
 
 use parking_lot::Mutex;
 use raft::{GroupId, NodeId};
-use server_broker::{Broker, LeaderRequirement, Leaders};
+use server_admin::Broker;
+use server_broker::{LeaderRequirement, Leaders};
 use server_core::metadata::{Placement, Topic};
 use std::collections::BTreeMap;
 use std::sync::Arc;

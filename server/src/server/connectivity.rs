@@ -2,7 +2,7 @@
 //! secret once every peer has proved that it knows the secret.
 
 use super::secret::UnsavedSecret;
-use server_broker::Broker;
+use server_admin::Broker;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 

@@ -2,13 +2,13 @@
 
 use raft::NodeId;
 use raft::transport::PeerTls;
-use server_broker::{Broker, ClusterBootstrap, LoginPolicy, is_secure_url};
+use server_admin::Broker;
+use server_broker::{ClusterBootstrap, LoginPolicy, is_secure_url};
 use server_core::config::Config;
-use server_core::security::NameMapping;
-use server_core::security::Tls;
 use server_core::security::folder::FirstAdmin;
 use server_core::security::jwt::ExpectedClaims;
 use server_core::security::tls::{BrokerCertificates, TlsRequirement};
+use server_core::security::{NameMapping, Tls};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;

@@ -4,7 +4,7 @@
 use super::ParsedRecord;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use server_http::objects;
+use server_core::strict_json;
 use std::borrow::Cow;
 
 #[derive(Deserialize)]
@@ -44,7 +44,7 @@ impl Envelope {
 
 /// Returns whether a record is in rpk's format, and is not one that Ottla prints too.
 pub(super) fn is_envelope(json: &[u8]) -> bool {
-    objects::from_slice(json).is_ok_and(|envelope: Envelope| match envelope.headers {
+    strict_json::from_slice(json).is_ok_and(|envelope: Envelope| match envelope.headers {
         Some(headers) => !headers.is_empty(),
         None => {
             json.starts_with(br#"{"topic":"#)
@@ -55,7 +55,7 @@ pub(super) fn is_envelope(json: &[u8]) -> bool {
 
 /// Parses a record. The error completes a sentence that starts with its number.
 pub(crate) fn parse(json: &[u8], is_lossy: bool) -> Result<ParsedRecord<'static>, String> {
-    let envelope: Envelope = objects::from_slice(json)
+    let envelope: Envelope = strict_json::from_slice(json)
         .map_err(|error| format!("is not a record as `rpk topic consume` prints it: {error}"))?;
     if envelope.value_size.is_some() {
         return Err("lacks its value; run rpk without --meta-only".to_owned());

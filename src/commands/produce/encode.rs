@@ -17,7 +17,7 @@ use client::Client;
 use protocol::TopicName;
 use schema::{Format, KEY_HEADER, SchemaId, VALUE_HEADER};
 use serde::de::IgnoredAny;
-use server_http::decoded::DecodedForm;
+use server_core::decoded_form::DecodedForm;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 

@@ -8,9 +8,7 @@ use crate::commands::offline::DataArgs;
 use clap::Args;
 use raft::NodeId;
 use serde_json::{Value, json};
-use server_broker::{
-    MetadataRecovery, MetadataReport, check_rejoin, rejoin_metadata, unknown_logs,
-};
+use server_admin::{MetadataRecovery, MetadataReport, check_rejoin, rejoin_metadata, unknown_logs};
 use server_core::metadata::{Identity, identity};
 use std::io;
 use storage::Store;

@@ -11,7 +11,7 @@ use client::Client;
 use protocol::api::{PartitionView, TopicView};
 use protocol::{ErrorKind, TopicName};
 use serde::Serialize;
-use server_broker::PartitionTierStatus;
+use server_core::tier::PartitionTierStatus;
 
 /// Flags of `ottla topic describe`.
 #[derive(Debug, clap::Args)]

@@ -5,8 +5,7 @@ use crate::cli::table::Table;
 use client::{Call, Client};
 use protocol::api::TopicView;
 use serde::Deserialize;
-use server_broker::{PartitionTierStatus, UnreadableOffsets};
-use server_core::tier::LocationProblem;
+use server_core::tier::{LocationProblem, PartitionTierStatus, UnreadableOffsets};
 
 /// The tiered partitions of a topic whose leaders have responded, and their problems.
 #[derive(Default)]

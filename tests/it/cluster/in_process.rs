@@ -7,9 +7,9 @@ use protocol::{ErrorKind, PartitionId};
 use raft::{Acks, Offset};
 use reqwest::{Method, StatusCode};
 use server::Server;
+use server_admin::BLOCKING_AGE_MS;
 use server_broker::{
-    BLOCKING_AGE_MS, Created, Durability, Fetch, FetchFrom, Fetched, Freshness, NewTopic, Produce,
-    Produced,
+    Created, Durability, Fetch, FetchFrom, Fetched, Freshness, NewTopic, Produce, Produced,
 };
 use server_core::config::{Config, Engine};
 use server_core::error::Error;

@@ -12,8 +12,9 @@ use crate::harness::broker::{
 use crate::harness::embedded::{Cluster, eventually};
 use futures::future::join_all;
 use protocol::{ErrorKind, TopicPartition};
+use server_admin::Broker;
 use server_broker::{
-    Broker, CommitOffsets, JoinGroup, NewOffset, OffsetReset, ResetOffsets, ResetTo, SeekTo,
+    CommitOffsets, JoinGroup, NewOffset, OffsetReset, ResetOffsets, ResetTo, SeekTo,
 };
 use server_core::coordinator::{Committer, InstanceId, Subscription, TopicPattern};
 use std::collections::BTreeSet;

@@ -4,9 +4,10 @@ use super::embedded::{Cluster, DEADLINE, eventually};
 use super::records::batch_of;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use raft::Acks;
+use server_admin::Broker;
 use server_broker::{
-    Broker, CommitOffsets, Confirmation, Gaps, Heartbeat, JoinGroup, NewOffset, NewTopic,
-    OffsetReset, Poll, Polled, Produce,
+    CommitOffsets, Confirmation, Gaps, Heartbeat, JoinGroup, NewOffset, NewTopic, OffsetReset,
+    Poll, Polled, Produce,
 };
 use server_core::coordinator::{
     Committer, Delivery, GroupName, MemberAssignment, MemberId, Subscription,

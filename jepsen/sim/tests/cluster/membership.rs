@@ -1,7 +1,7 @@
 //! Invariants of Raft group membership that must always hold, regardless of what clients observe.
 
 use raft::{GroupId, Member};
-use server_broker::Broker;
+use server_admin::Broker;
 use std::collections::BTreeSet;
 
 /// The current and former members of all groups.

@@ -42,7 +42,7 @@ pub(super) struct Logins {
 }
 
 impl Logins {
-    pub(super) fn new() -> Self {
+    pub fn new() -> Self {
         let processors = available_parallelism().map_or(1, usize::from);
         Self {
             key: rand::random(),
@@ -57,7 +57,7 @@ impl Logins {
         Verifier::decoy(mechanism, &self.key, name)
     }
 
-    pub(super) async fn check(
+    pub async fn check(
         &self,
         table: &AccessTable,
         name: &str,

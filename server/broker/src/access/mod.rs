@@ -151,7 +151,7 @@ impl PermissionCache {
 static ADMIN: LazyLock<Arc<Permissions>> = LazyLock::new(|| Arc::new(Permissions::of_admin()));
 
 impl Access {
-    pub(super) fn new(
+    pub fn new(
         router: Arc<Router>,
         replicas: Arc<Replicas>,
         cluster: Arc<Cluster>,
@@ -189,7 +189,7 @@ impl Access {
     }
 
     /// Writes the queued audit lines. The broker's tasks and replicas must still be running.
-    pub(crate) async fn flush_audit(&self) {
+    pub async fn flush_audit(&self) {
         self.audit.flush().await;
     }
 

@@ -86,7 +86,7 @@ impl Access {
     /// Grows a topic as
     /// [`Cluster::add_assigned_partitions`](crate::Cluster::add_assigned_partitions) does, once the
     /// quota allows it and `preparation` has succeeded.
-    pub(crate) async fn add_partitions(
+    pub async fn add_partitions(
         &self,
         requester: Requester<'_>,
         (name, count): (&TopicName, u32),

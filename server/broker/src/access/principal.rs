@@ -137,7 +137,7 @@ impl Principal {
     }
 
     /// Returns the authorization error. Its text does not reveal whether the resource exists.
-    pub(super) fn denied(&self, operation: Operation, resource: &str) -> Error {
+    pub fn denied(&self, operation: Operation, resource: &str) -> Error {
         let verb = operation.name();
         let hint = if matches!(self.identity.proof, Credential::Signed { .. }) {
             "; users of the identity provider get permissions only from ACLs and --oidc-admin"

@@ -57,7 +57,7 @@ pub(crate) enum AccessChange {
 
 impl AccessChange {
     /// Returns the metadata command that applies this change.
-    pub(crate) fn command(&self, image: &Image) -> Result<Command, Error> {
+    pub fn command(&self, image: &Image) -> Result<Command, Error> {
         Ok(match self.clone() {
             Self::CreateUser { name, .. } if image.access().user(&name).is_some() => {
                 let message = format!("user {name} already exists; change it instead");
@@ -84,7 +84,7 @@ impl AccessChange {
     }
 
     /// Logs that the change was applied at `revision`.
-    pub(crate) fn log_applied(&self, revision: u64) {
+    pub fn log_applied(&self, revision: u64) {
         match self {
             Self::SetUser { name, change } => {
                 let action = if change.is_some() { "set" } else { "removed" };

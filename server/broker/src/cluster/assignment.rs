@@ -45,7 +45,7 @@ impl ReplicaAssignment {
         u32::try_from(self.0.first().map_or(0, Vec::len)).unwrap_or(u32::MAX)
     }
 
-    pub(crate) fn replicas(&self) -> &[Vec<NodeId>] {
+    pub fn replicas(&self) -> &[Vec<NodeId>] {
         &self.0
     }
 

@@ -12,14 +12,14 @@ use std::collections::BTreeMap;
 
 /// Registers the calling broker. All other calls from an unregistered broker are rejected.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Register {
-    pub(crate) broker: Registration,
+pub struct Register {
+    pub broker: Registration,
     /// The software version that the broker runs.
-    pub(crate) software: Software,
+    pub software: Software,
     /// The initial members of the cluster, if the broker was started as one of them.
-    pub(crate) founders: Vec<NodeId>,
+    pub founders: Vec<NodeId>,
     /// The broker's addresses for Kafka clients.
-    pub(crate) listeners: Listeners,
+    pub listeners: Listeners,
 }
 
 impl Call for Register {
@@ -41,7 +41,7 @@ impl Call for Register {
 
 /// A requested metadata change, which the controller turns into a command.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum Change {
+pub enum Change {
     CreateTopic(NewTopic),
     DeleteTopic(TopicName),
     AlterTopic {
@@ -132,21 +132,21 @@ impl Call for Change {
 
 /// The result of a change.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct ChangeResult {
+pub struct ChangeResult {
     /// The metadata revision that contains the change.
-    pub(crate) revision: u64,
+    pub revision: u64,
     /// The groups that the change affects.
-    pub(crate) groups: Vec<GroupId>,
+    pub groups: Vec<GroupId>,
     /// The topic, if one was created.
-    pub(crate) created: Option<Created>,
+    pub created: Option<Created>,
 }
 
 /// Waits until a broker has applied a metadata revision and reconciled its replicas of `groups`
 /// with it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct AwaitReconciliation {
-    pub(crate) revision: u64,
-    pub(crate) groups: Vec<GroupId>,
+pub struct AwaitReconciliation {
+    pub revision: u64,
+    pub groups: Vec<GroupId>,
 }
 
 impl Call for AwaitReconciliation {

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The part of this node that executes changes while the node is the controller.
-pub(crate) trait LocalController: Send + Sync {
+pub trait LocalController: Send + Sync {
     fn execute(
         &self,
         change: Change,
@@ -53,22 +53,18 @@ impl Serve<AwaitReconciliation> for Cluster {
 
 impl Cluster {
     /// Sets the component that executes changes while this node is the controller.
-    pub(crate) fn set_local_controller(&self, controller: Weak<dyn LocalController>) {
+    pub fn set_local_controller(&self, controller: Weak<dyn LocalController>) {
         self.local_controller.get_or_init(|| controller);
     }
 
     /// Sends a change to the controller.
     #[boxed]
-    pub(crate) async fn change(
-        &self,
-        change: Change,
-        deadline: Instant,
-    ) -> Result<ChangeResult, Error> {
+    pub async fn change(&self, change: Change, deadline: Instant) -> Result<ChangeResult, Error> {
         self.call_controller(self, change, deadline).await
     }
 
     /// Sends a call to the controller. `local` serves it if this node is the controller.
-    pub(crate) async fn call_controller<C: Call<Reply = ChangeResult>>(
+    pub async fn call_controller<C: Call<Reply = ChangeResult>>(
         &self,
         local: &impl Serve<C>,
         call: C,
@@ -94,7 +90,7 @@ impl Cluster {
 
     /// Sends a change to the controller and waits until every reachable broker has applied it.
     #[boxed]
-    pub(crate) async fn change_and_propagate(
+    pub async fn change_and_propagate(
         &self,
         change: Change,
         deadline: Instant,
@@ -107,12 +103,7 @@ impl Cluster {
     /// Waits until every reachable broker has applied `revision`, or until the deadline. A timeout
     /// is not an error, because the change is already committed.
     #[boxed]
-    pub(crate) async fn await_propagation(
-        &self,
-        revision: u64,
-        groups: Vec<GroupId>,
-        deadline: Instant,
-    ) {
+    pub async fn await_propagation(&self, revision: u64, groups: Vec<GroupId>, deadline: Instant) {
         let deadline = deadline.min(Instant::now() + PROPAGATION_TIMEOUT);
         let image = self.router.image();
         let others = image.brokers().map(|broker| broker.id).filter(|id| *id != self.router.id());
@@ -137,7 +128,7 @@ impl Cluster {
     }
 
     /// Returns the nodes to try for metadata requests when the local replica knows no leader.
-    pub(crate) fn metadata_candidates(&self) -> Vec<NodeId> {
+    pub fn metadata_candidates(&self) -> Vec<NodeId> {
         let mut candidates = self.router.peers().ids();
         candidates.push(self.router.id());
         candidates.extend(&self.startup.initial_members);

@@ -24,7 +24,7 @@ type BrokersByGroup = BTreeMap<GroupId, Vec<NodeId>>;
 
 /// Requests the in-sync replicas of those of `groups` that the broker leads.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetInSync {
+pub struct GetInSync {
     groups: Vec<GroupId>,
 }
 

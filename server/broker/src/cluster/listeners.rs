@@ -35,7 +35,7 @@ impl Cluster {
     }
 
     /// Returns the listeners and aliases that the metadata should have for this node.
-    pub(crate) fn listeners_to_register(&self, image: &Image) -> Listeners {
+    pub fn listeners_to_register(&self, image: &Image) -> Listeners {
         let config = self.live.current();
         let order: Vec<&str> = config.kafka.iter().map(|it| it.name.as_str()).collect();
         registration(image, self.node(), &self.startup.listeners, &order)
@@ -44,7 +44,7 @@ impl Cluster {
 
 /// Adds the aliases that `broker` needs to its `listeners`. `order` has their names as configured;
 /// without it, only former names are added.
-pub(crate) fn registration(
+pub fn registration(
     image: &Image,
     broker: NodeId,
     listeners: &Listeners,
@@ -56,7 +56,7 @@ pub(crate) fn registration(
 }
 
 /// Returns the registered listeners without the aliases.
-pub(crate) fn configured(registered: &Listeners) -> Listeners {
+pub fn configured(registered: &Listeners) -> Listeners {
     let mut listeners = registered.clone();
     listeners.retain(|name, _| {
         !name.ends_with(ALIAS_MARK) && !registered.contains_key(&format!("{name}{ALIAS_MARK}"))
@@ -66,7 +66,7 @@ pub(crate) fn configured(registered: &Listeners) -> Listeners {
 
 /// Returns the address in `theirs` for a client of the listener `name`. `own` has the registration
 /// of the client's broker, and the address of that listener.
-pub(crate) fn counterpart<'a>(
+pub fn counterpart<'a>(
     name: &str,
     own: Option<(&Listeners, &String)>,
     theirs: &'a Listeners,
@@ -115,11 +115,11 @@ fn distance(a: &str, b: &str) -> (bool, bool) {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
 
     /// Parses `NAME=ADDRESS …`, in which a leading `~` makes an alias.
-    pub(crate) fn parse(text: &str) -> Listeners {
+    fn parse(text: &str) -> Listeners {
         let mut listeners = Listeners::new();
         for (name, address) in text.split(' ').filter_map(|entry| entry.split_once('=')) {
             if let Some(name) = name.strip_prefix('~') {

@@ -25,7 +25,7 @@ mod claims;
 mod declared;
 mod freshness;
 mod in_sync;
-pub(crate) mod listeners;
+pub mod listeners;
 mod move_request;
 mod plan;
 mod producer_ids;
@@ -36,19 +36,17 @@ mod settings;
 
 pub(crate) use access_change::AccessChange;
 pub use assignment::ReplicaAssignment;
-pub(crate) use calls::{AwaitReconciliation, Change, ChangeResult, Register};
-pub(crate) use changes::LocalController;
+pub use calls::{AwaitReconciliation, Change, ChangeResult, Register};
+pub use changes::LocalController;
 pub use declared::{DeclaredSetting, SettingSource};
-pub(crate) use in_sync::GetInSync;
+pub use in_sync::GetInSync;
 pub use move_request::{MoveRequest, PartitionMove};
-pub(crate) use plan::Plan;
-pub use queue_plans::QUEUE_TOPICS_MAX;
-pub(crate) use queue_plans::{QUEUE_PARTITIONS_MAX, QUEUES_MAX, QueueChange, QueueOffsets};
-pub(crate) use readiness::NOT_CAUGHT_UP;
-pub use readiness::{Unready, UnreadyPart};
-pub(crate) use request::count;
-pub use request::{Created, NewTopic};
-pub(crate) use settings::{
+pub use plan::Plan;
+pub use queue_plans::{QUEUE_PARTITIONS_MAX, QUEUE_TOPICS_MAX, QUEUES_MAX};
+pub(crate) use queue_plans::{QueueChange, QueueOffsets};
+pub use readiness::{NOT_CAUGHT_UP, Unready, UnreadyPart};
+pub use request::{Created, NewTopic, count};
+pub use settings::{
     check_growth, check_partitions, check_registry, cluster_settings, topic_changes,
     topic_settings, with_defaults,
 };
@@ -109,19 +107,19 @@ pub struct MetadataQuorum {
 }
 
 /// The identity and bootstrap options with which this node was started.
-pub(crate) struct NodeStartupOptions {
+pub struct NodeStartupOptions {
     /// The registration that this node sends to the controller.
-    pub(crate) registration: Registration,
+    pub registration: Registration,
     /// The software version that this node runs.
-    pub(crate) software: Software,
+    pub software: Software,
     /// This node's addresses for Kafka clients.
-    pub(crate) listeners: Listeners,
+    pub listeners: Listeners,
     /// The initial members of the cluster, if this node is one of them.
-    pub(crate) initial_members: Vec<NodeId>,
+    pub initial_members: Vec<NodeId>,
     /// The peer addresses given with `--join`, if any.
-    pub(crate) join: Vec<String>,
+    pub join: Vec<String>,
     /// The initial state to use if this node bootstraps the cluster.
-    pub(crate) initial_state: ClusterBootstrap,
+    pub initial_state: ClusterBootstrap,
 }
 
 /// The initial state of a newly bootstrapped cluster.
@@ -136,7 +134,7 @@ pub struct ClusterBootstrap {
 impl ClusterBootstrap {
     /// Fails if the certificates are for another cluster than `cluster`, which is nil until it is
     /// known. Their CA and their administrator would otherwise get access to this cluster's data.
-    pub(crate) fn check_cluster(&self, cluster: Uuid) -> std::io::Result<()> {
+    pub fn check_cluster(&self, cluster: Uuid) -> std::io::Result<()> {
         let Some(other) = self.cluster.filter(|id| !cluster.is_nil() && *id != cluster) else {
             return Ok(());
         };
@@ -150,7 +148,7 @@ impl ClusterBootstrap {
 }
 
 impl Cluster {
-    pub(crate) fn new(
+    pub fn new(
         router: Arc<Router>,
         replicas: Arc<Replicas>,
         metadata: Group,
@@ -193,19 +191,19 @@ impl Cluster {
         &self.standing
     }
 
-    pub(crate) fn router(&self) -> &Arc<Router> {
+    pub fn router(&self) -> &Arc<Router> {
         &self.router
     }
 
-    pub(crate) fn replicas(&self) -> &Arc<Replicas> {
+    pub fn replicas(&self) -> &Arc<Replicas> {
         &self.replicas
     }
 
-    pub(crate) fn metadata_group(&self) -> &Group {
+    pub fn metadata_group(&self) -> &Group {
         &self.metadata
     }
 
-    pub(crate) fn startup(&self) -> &Arc<NodeStartupOptions> {
+    pub fn startup(&self) -> &Arc<NodeStartupOptions> {
         &self.startup
     }
 
@@ -272,14 +270,14 @@ impl Cluster {
         Ok(declared::as_declared(&topic.settings, self.setting_views(&image, topic)))
     }
 
-    pub(crate) fn setting_views(&self, image: &Image, topic: &Topic) -> Vec<SettingView> {
+    pub fn setting_views(&self, image: &Image, topic: &Topic) -> Vec<SettingView> {
         // Ignore invalid defaults here, because resetting a setting reports them.
         let defaults = settings::cluster_defaults(image, &self.config(), topic);
         settings::setting_views(&topic.settings, &defaults.unwrap_or_default())
     }
 
     /// Returns the settings that a topic would have after `changes`.
-    pub(crate) fn settings_after(
+    pub fn settings_after(
         &self,
         topic: &Topic,
         changes: &BTreeMap<String, Option<String>>,
@@ -308,7 +306,7 @@ impl Cluster {
 
     /// Validates changes of the cluster-wide settings against this node's metadata, and returns the
     /// configuration that this node would have after them.
-    pub(crate) fn config_after(
+    pub fn config_after(
         &self,
         changes: &BTreeMap<String, Option<String>>,
     ) -> Result<Config, Error> {
@@ -562,7 +560,7 @@ impl Cluster {
 }
 
 /// Returns the summary of a topic, as shown in topic lists.
-pub(crate) fn summary(name: &TopicName, topic: &Topic) -> TopicSummary {
+pub fn summary(name: &TopicName, topic: &Topic) -> TopicSummary {
     TopicSummary {
         name: name.to_string(),
         id: topic.id,

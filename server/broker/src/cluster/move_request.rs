@@ -52,7 +52,7 @@ pub struct PartitionMove {
 
 impl MoveRequest {
     /// Returns the reason for the moves.
-    pub(crate) fn cause(&self) -> MoveCause {
+    pub fn cause(&self) -> MoveCause {
         match self {
             Self::Partitions(_) | Self::ReplicationFactor { .. } | Self::CallOff(_) => {
                 MoveCause::Operator

@@ -6,7 +6,7 @@ use server_core::metadata::Command;
 
 /// The action that implements a change, given the current metadata.
 #[derive(Debug)]
-pub(crate) enum Plan {
+pub enum Plan {
     /// The command to propose, and what it creates.
     Propose { command: Command, created: Option<Created> },
     /// Nothing to do.

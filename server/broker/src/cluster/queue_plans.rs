@@ -12,14 +12,14 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 /// The maximum number of queues in a cluster.
-pub(crate) const QUEUES_MAX: usize = 2000;
+pub const QUEUES_MAX: usize = 2000;
 /// The maximum number of queues that read one topic. Their smallest shares of state must fit into
 /// one checkpoint of a partition.
 const QUEUES_PER_TOPIC_MAX: usize = 256;
 /// The maximum number of topics that one queue reads.
 pub const QUEUE_TOPICS_MAX: usize = 100;
 /// The number of partitions, summed over all queues, that a subscription must not exceed.
-pub(crate) const QUEUE_PARTITIONS_MAX: usize = 20_000;
+pub const QUEUE_PARTITIONS_MAX: usize = 20_000;
 
 /// Offsets by topic id and partition.
 pub(crate) type QueueOffsets = BTreeMap<Uuid, BTreeMap<u32, u64>>;
@@ -27,16 +27,16 @@ pub(crate) type QueueOffsets = BTreeMap<Uuid, BTreeMap<u32, u64>>;
 /// A change to one queue, which takes effect as a whole or not at all.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct QueueChange {
-    pub(crate) name: String,
+    pub name: String,
     /// Whether the queue is created if it does not exist.
     pub(crate) creates: bool,
-    pub(crate) settings: SettingChanges,
+    pub settings: SettingChanges,
     /// The topics to add, with their start offsets. A topic that the queue already reads keeps its
     /// progress.
     pub(crate) subscribe: QueueOffsets,
     pub(crate) unsubscribe: BTreeSet<Uuid>,
     /// The partitions that start again.
-    pub(crate) reset: QueueOffsets,
+    pub reset: QueueOffsets,
 }
 
 impl QueueChange {
@@ -95,7 +95,7 @@ impl QueueChange {
         Err(Error::new(ErrorKind::IllegalState, format!("queue {} already exists", self.name)))
     }
 
-    pub(crate) fn plan_creation(&self, image: &Image) -> Result<Plan, Error> {
+    pub fn plan_creation(&self, image: &Image) -> Result<Plan, Error> {
         self.check_is_new(image)?;
         if image.has_queue(&self.name) {
             return Ok(Plan::Done { created: None, groups: Vec::new() });
@@ -103,7 +103,7 @@ impl QueueChange {
         self.plan(image)
     }
 
-    pub(crate) fn plan(&self, image: &Image) -> Result<Plan, Error> {
+    pub fn plan(&self, image: &Image) -> Result<Plan, Error> {
         let queue = self.applied_to(image)?;
         if image.queue(&self.name).is_ok_and(|current| **current == queue) {
             return Ok(Plan::Done { created: None, groups: Vec::new() });

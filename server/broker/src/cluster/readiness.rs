@@ -3,7 +3,7 @@
 use super::Cluster;
 
 /// Why a node that has just started is neither ready nor healthy.
-pub(crate) const NOT_CAUGHT_UP: &str = "this node has not caught up with the metadata yet";
+pub const NOT_CAUGHT_UP: &str = "this node has not caught up with the metadata yet";
 
 /// One reason why a node is not ready. It borrows as its sentence, so a list of them can be joined.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -30,7 +30,7 @@ pub enum UnreadyPart {
 }
 
 impl Unready {
-    pub(crate) fn new(part: UnreadyPart, sentence: String) -> Self {
+    pub fn new(part: UnreadyPart, sentence: String) -> Self {
         Self { part, sentence }
     }
 }

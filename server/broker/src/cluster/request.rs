@@ -31,6 +31,6 @@ pub enum Created {
 }
 
 /// Converts a partition or replica count to `usize`.
-pub(crate) fn count(number: u32) -> usize {
+pub fn count(number: u32) -> usize {
     usize::try_from(number).expect("usize has at least 32 bits")
 }

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 type Changes = BTreeMap<String, Option<String>>;
 
 /// Validates changes of the cluster's settings, and returns them as they are stored.
-pub(crate) fn cluster_settings(image: &Image, changes: &Changes) -> Result<Changes, Error> {
+pub fn cluster_settings(image: &Image, changes: &Changes) -> Result<Changes, Error> {
     let invalid = |error: ConfigError| Error::new(ErrorKind::InvalidSettings, error.0);
     let mut stored = changes.clone();
     for (name, value) in &mut stored {
@@ -43,7 +43,7 @@ pub(crate) fn cluster_settings(image: &Image, changes: &Changes) -> Result<Chang
 }
 
 /// Validates each of the settings of a new topic, and returns them as they are stored.
-pub(crate) fn topic_settings(
+pub fn topic_settings(
     image: &Image,
     settings: &BTreeMap<String, String>,
 ) -> Result<BTreeMap<String, String>, Error> {
@@ -79,7 +79,7 @@ pub(crate) fn stored_changes(
 }
 
 /// Validates changes together with a topic's other settings, and returns them as they are stored.
-pub(crate) fn topic_changes(
+pub fn topic_changes(
     image: &Image,
     config: &Config,
     name: &TopicName,
@@ -99,7 +99,7 @@ pub(crate) fn topic_changes(
 
 /// Returns the settings of a new topic: the requested ones on top of the cluster's defaults, with
 /// the notes on how they were declared.
-pub(crate) fn with_defaults(
+pub fn with_defaults(
     image: &Image,
     defaults: &Config,
     requested: &BTreeMap<String, String>,
@@ -122,10 +122,7 @@ pub(crate) fn with_defaults(
 
 /// Checks that only the topic that the schema registry reads is assigned to it. `topic` has the
 /// name and the partition count, or is `None` for the defaults of all topics.
-pub(crate) fn check_registry(
-    settings: &Settings,
-    topic: Option<(&TopicName, u32)>,
-) -> Result<(), Error> {
+pub fn check_registry(settings: &Settings, topic: Option<(&TopicName, u32)>) -> Result<(), Error> {
     if !settings.is_registry() || topic == Some((&registry::topic_name(), 1)) {
         return Ok(());
     }
@@ -136,7 +133,7 @@ pub(crate) fn check_registry(
     Err(Error::new(ErrorKind::InvalidSettings, message))
 }
 
-pub(crate) fn check_growth(image: &Image, name: &TopicName, requested: u32) -> Result<(), Error> {
+pub fn check_growth(image: &Image, name: &TopicName, requested: u32) -> Result<(), Error> {
     let topic = image.topic(name)?;
     topic.settings.check_not_registry("add partitions to")?;
     check_partitions(image, name, requested)?;
@@ -150,18 +147,14 @@ pub(crate) fn check_growth(image: &Image, name: &TopicName, requested: u32) -> R
     Ok(())
 }
 
-pub(crate) fn check_partitions(
-    image: &Image,
-    name: &TopicName,
-    partitions: u32,
-) -> Result<(), Error> {
+pub fn check_partitions(image: &Image, name: &TopicName, partitions: u32) -> Result<(), Error> {
     let checked = image.check_partition_count(partitions);
     checked
         .map_err(|reason| Error::new(ErrorKind::InvalidSettings, format!("topic {name}: {reason}")))
 }
 
 /// Returns every topic setting with its effective value, and with the value that a reset gives.
-pub(crate) fn setting_views(
+pub fn setting_views(
     settings: &Settings,
     cluster_defaults: &BTreeMap<String, String>,
 ) -> Vec<SettingView> {

@@ -9,7 +9,7 @@
 mod rounds;
 mod sessions;
 
-pub(super) use rounds::{GetRounds, ReportRound};
+pub use rounds::{GetRounds, ReportRound};
 
 use super::routing::{
     Call, NotServed, RetrySafety, Router, Serve, Target, declare_call, plain_messages,
@@ -54,18 +54,18 @@ pub struct Copies {
 
 /// Delivers a heartbeat to the controller.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct MirrorSessionHeartbeat {
+pub struct MirrorSessionHeartbeat {
     session: Uuid,
     report: Option<MirrorReport>,
 }
 
 /// Asks the controller for the status of all mirrored topics.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct GetMirrors;
+pub struct GetMirrors;
 
 /// Asks the controller whether a running session has claimed a topic.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct CheckClaim {
+pub struct CheckClaim {
     topic: Uuid,
     /// Whether to admit other writers if it has not.
     admit_writers: bool,
@@ -73,7 +73,7 @@ pub(super) struct CheckClaim {
     timeout: Duration,
 }
 
-plain_messages!(MirrorSessionHeartbeat, GetMirrors, CheckClaim, Vec<MirrorView>);
+plain_messages!(MirrorSessionHeartbeat, GetMirrors, CheckClaim);
 
 declare_call!(MirrorSessionHeartbeat => (), 64, Safe);
 
@@ -93,7 +93,7 @@ impl Call for CheckClaim {
 }
 
 impl Copies {
-    pub(super) fn new(router: Arc<Router>, metadata: Group) -> Self {
+    pub fn new(router: Arc<Router>, metadata: Group) -> Self {
         let waiting_writes = Semaphore::new(WAITING_WRITES_MAX);
         Self { router, metadata, sessions: Mutex::default(), waiting_writes }
     }

@@ -16,11 +16,11 @@ use uuid::Uuid;
 
 /// Delivers the state of a mirror's round to the controller.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct ReportRound(Uuid, MirrorRound);
+pub struct ReportRound(Uuid, MirrorRound);
 
 /// Requests the rounds of some sessions, and optionally keeps them from beginning another.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetRounds {
+pub struct GetRounds {
     sessions: BTreeSet<Uuid>,
     stops: bool,
 }

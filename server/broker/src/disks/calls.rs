@@ -7,9 +7,9 @@ use storage::{DiskSpace, DiskState};
 /// The disk usage of a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DiskUsageReport {
-    pub(crate) state: DiskState,
-    pub(crate) free: u64,
-    pub(crate) total: u64,
+    pub state: DiskState,
+    pub free: u64,
+    pub total: u64,
     /// The number of free inodes, if it is low. It travels in [`ReportScarceInodes`], because
     /// earlier releases reject a longer report.
     #[serde(skip)]
@@ -25,13 +25,13 @@ impl From<DiskSpace> for DiskUsageReport {
 
 /// Notifies another broker of the caller's disk usage.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct ReportDiskUsage(pub(crate) DiskUsageReport);
+pub struct ReportDiskUsage(pub(crate) DiskUsageReport);
 
 declare_call!(ReportDiskUsage => (), 6, Safe);
 
 /// Notifies another broker that the caller's disk has only this many free inodes.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct ReportScarceInodes(pub(crate) u64);
+pub struct ReportScarceInodes(pub u64);
 
 declare_call!(ReportScarceInodes => (), 229, Safe);
 

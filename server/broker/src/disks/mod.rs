@@ -17,8 +17,9 @@ mod calls;
 mod runaway;
 mod topics;
 
-pub(crate) use calls::{DiskUsageReport, ReportDiskUsage, ReportScarceInodes};
-pub(crate) use topics::{DiskTopics, format_size};
+pub(crate) use calls::DiskUsageReport;
+pub use calls::{ReportDiskUsage, ReportScarceInodes};
+pub use topics::{DiskTopics, format_size};
 
 use crate::routing::{Router, Target};
 use futures::future::join3;
@@ -102,7 +103,7 @@ impl<T: Clone> Reports<T> {
 }
 
 impl Disks {
-    pub(crate) fn new(router: Arc<Router>, store: Store) -> Self {
+    pub fn new(router: Arc<Router>, store: Store) -> Self {
         Self {
             router,
             store,
@@ -208,7 +209,7 @@ impl Disks {
     }
 
     /// Returns a broker's disk usage if its disk is known to be low or full.
-    pub(crate) fn low_disk_usage(&self, broker: NodeId) -> Option<DiskUsageReport> {
+    pub fn low_disk_usage(&self, broker: NodeId) -> Option<DiskUsageReport> {
         let disk = if broker == self.router.id() {
             Some(self.store.space().into())
         } else {
@@ -221,7 +222,7 @@ impl Disks {
     }
 
     /// Returns whether a broker's disk is too full to accept records.
-    pub(crate) fn is_disk_full(&self, broker: NodeId) -> bool {
+    pub fn is_disk_full(&self, broker: NodeId) -> bool {
         self.low_disk_usage(broker).is_some_and(|report| report.state == DiskState::Full)
     }
 
@@ -230,13 +231,13 @@ impl Disks {
     }
 
     /// Waits for the next check that finds a low or full disk anywhere in the cluster.
-    pub(crate) async fn await_low_disk(&self) {
+    pub async fn await_low_disk(&self) {
         self.found_low.notified().await;
     }
 
     /// Returns whether a group has a replica on a low or full disk. The target of a move does not
     /// count, because it stops copying.
-    pub(crate) fn is_on_low_disk(&self, group: GroupId) -> bool {
+    pub fn is_on_low_disk(&self, group: GroupId) -> bool {
         let is_low = |node: &NodeId| self.low_disk_usage(*node).is_some();
         self.router
             .image()
@@ -331,7 +332,7 @@ fn rejects_writes(leader: NodeId, replicas: usize, full: &[NodeId]) -> bool {
 }
 
 /// Describes a broker's disk usage for errors and health reports.
-pub(crate) fn describe_disk(node: NodeId, disk: DiskUsageReport) -> String {
+pub fn describe_disk(node: NodeId, disk: DiskUsageReport) -> String {
     let condition = match disk.state {
         DiskState::Ample => "has enough free space",
         DiskState::Low => "is low on space",

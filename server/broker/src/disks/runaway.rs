@@ -29,16 +29,16 @@ const RELIEF_DIVISOR: u64 = 4;
 /// The free space of a low disk, in bytes above the full threshold.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Headroom {
-    pub(super) left: u64,
+    pub left: u64,
     /// The value of `left` at the low threshold.
-    pub(super) margin: u64,
+    pub margin: u64,
 }
 
 /// The replicas of one topic on a disk.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct TopicSize {
-    pub(super) replicas: usize,
-    pub(super) bytes: u64,
+    pub replicas: usize,
+    pub bytes: u64,
     /// How much they can grow before retention deletes from them, or `u64::MAX` without a bound.
     pub(super) growth_max: u64,
 }
@@ -46,9 +46,9 @@ pub(super) struct TopicSize {
 /// The growth of a topic since the disk became low.
 #[derive(Debug, Default)]
 pub(super) struct TopicGrowth {
-    pub(super) size: TopicSize,
+    pub size: TopicSize,
     /// The bytes above its smallest size.
-    pub(super) added: u64,
+    pub added: u64,
     /// The part of `added` that newer growth of any topic has not displaced.
     recent: u64,
     /// The deleted bytes that it may replace without counting as growing, as in a steady state.
@@ -86,15 +86,15 @@ impl TopicGrowth {
 
 /// The growth of the topics on a disk since it became low.
 #[derive(Debug, Default)]
-pub(super) struct Growth(BTreeMap<Uuid, TopicGrowth>);
+pub struct Growth(BTreeMap<Uuid, TopicGrowth>);
 
 impl Growth {
-    pub(super) fn topics(&self) -> impl Iterator<Item = (Uuid, &TopicGrowth)> {
+    pub fn topics(&self) -> impl Iterator<Item = (Uuid, &TopicGrowth)> {
         self.0.iter().map(|(id, topic)| (*id, topic))
     }
 
     /// Records the sizes of all topics on the disk, and updates the runaways.
-    pub(super) fn record(&mut self, sizes: &BTreeMap<Uuid, TopicSize>, headroom: Headroom) {
+    pub fn record(&mut self, sizes: &BTreeMap<Uuid, TopicSize>, headroom: Headroom) {
         let runaways = self.runaway_count();
         self.0.retain(|id, _| sizes.contains_key(id));
         for (id, size) in sizes {

@@ -21,7 +21,7 @@ const MEASUREMENTS_PER_MARGIN: u64 = 16;
 
 /// The topics that fill a low disk. A broker sends this call along with its disk usage.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct DiskTopics {
+pub struct DiskTopics {
     /// Topic ids with their bytes, in descending order.
     largest: Vec<(Uuid, u64)>,
     /// Topic ids with the bytes added since the disk became low, in descending order.
@@ -48,7 +48,7 @@ impl DiskTopics {
     }
 
     /// Returns a health warning. It omits the topics for which `name_of` returns no name.
-    pub(super) fn describe(
+    pub fn describe(
         &self,
         broker: NodeId,
         name_of: impl Fn(Uuid) -> Option<String>,
@@ -71,7 +71,7 @@ impl DiskTopics {
     }
 }
 
-pub(crate) fn format_size(bytes: u64) -> String {
+pub fn format_size(bytes: u64) -> String {
     match bytes >> 20 {
         0 => format!("{} KiB", bytes.div_ceil(1 << 10)),
         mib => format!("{mib} MiB"),
@@ -88,8 +88,8 @@ pub(super) struct LocalTopics {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Measurement {
-    pub(super) topics: Arc<DiskTopics>,
+pub struct Measurement {
+    pub topics: Arc<DiskTopics>,
     /// The time of the first measurement since the disk became low.
     pub(super) low_since: Instant,
     free: u64,
@@ -111,7 +111,7 @@ impl LocalTopics {
     }
 
     /// Measures the topics, or forgets them if the disk has ample space.
-    pub(super) fn measure(&self, router: &Router, store: &Store) {
+    pub fn measure(&self, router: &Router, store: &Store) {
         let Some(mut growth) = self.growth.try_lock() else { return };
         let space = store.space();
         if space.state == DiskState::Ample {

@@ -20,16 +20,16 @@ pub(crate) struct GetGroupActivity(GroupName);
 /// The activity of a group in its partitions.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct GroupActivity {
-    pub(super) polls: BTreeMap<TopicPartition, LastPoll>,
-    pub(super) trends: BTreeMap<GroupId, Trend>,
+    pub polls: BTreeMap<TopicPartition, LastPoll>,
+    pub trends: BTreeMap<GroupId, Trend>,
 }
 
 /// The last poll of a member with `delivery=server`.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct LastPoll {
-    pub(super) at_ms: i64,
+    pub at_ms: i64,
     /// The next offset to deliver.
-    pub(super) position: Option<u64>,
+    pub position: Option<u64>,
 }
 
 plain_messages!(GetGroupActivity, GroupActivity);
@@ -38,7 +38,7 @@ declare_call!(GetGroupActivity => GroupActivity, 213, Safe);
 
 impl ConsumerGroups {
     /// Returns the activity of a group, which is empty if its coordinator cannot tell.
-    pub(super) async fn activity(&self, group: &GroupName) -> GroupActivity {
+    pub async fn activity(&self, group: &GroupName) -> GroupActivity {
         let call = GetGroupActivity(group.clone());
         self.call_coordinator(group, call, Instant::now() + READ_TIMEOUT).await.unwrap_or_default()
     }

@@ -21,13 +21,13 @@ use uuid::Uuid;
 
 /// Requests all offsets of a coordinator.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct ExportOffsets;
+pub struct ExportOffsets;
 
 /// Commits only the offsets that are not smaller than the stored ones.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct CommitForward {
-    pub(super) group: GroupName,
-    pub(super) offsets: Vec<OffsetCommit>,
+pub struct CommitForward {
+    pub group: GroupName,
+    pub offsets: Vec<OffsetCommit>,
     pub(super) metadata_revision: u64,
 }
 
@@ -80,7 +80,7 @@ impl ConsumerGroups {
     /// Returns the next offset of each group, or of `only` one, in some partitions with the ids of
     /// their topics. Fails unless every coordinator responds.
     #[boxed]
-    pub(crate) async fn next_offsets(
+    pub async fn next_offsets(
         &self,
         partitions: BTreeMap<TopicPartition, Uuid>,
         only: Option<&str>,

@@ -94,34 +94,23 @@ fn of_end_poll(end: &EndPoll) -> Lateness<Result<u64, Denied>> {
     if end.advances.iter().any(|it| it.before.is_none()) { ordered(end) } else { harmless(end) }
 }
 
-plain_messages!(
-    MemberHeartbeat,
-    MemberAssignment,
-    GroupList,
-    DescribeGroupReply,
-    Vec<(TopicPartition, Option<Committed>)>,
-    Vec<(TopicPartition, Option<Committed>, bool)>,
-    Vec<(TopicPartition, Option<u64>)>,
-    Result<(), Unsettled>,
-    Result<BeginPollReply, Unsettled>,
-    Result<u64, Denied>,
-);
+plain_messages!(MemberHeartbeat, MemberAssignment, GroupList, DescribeGroupReply, Result<(), Unsettled>, Result<BeginPollReply, Unsettled>, Result<u64, Denied>);
 
 /// Adds a member.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Join {
-    pub(super) group: GroupName,
-    pub(super) spec: MemberSpec,
+pub struct Join {
+    pub group: GroupName,
+    pub spec: MemberSpec,
     pub(super) metadata_revision: u64,
 }
 
 /// A member's heartbeat. The response is held for up to `wait`, until the assignment changes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct MemberHeartbeat {
-    pub(super) group: GroupName,
-    pub(super) member: MemberId,
-    pub(super) generation: Option<u32>,
-    pub(super) wait: Duration,
+pub struct MemberHeartbeat {
+    pub group: GroupName,
+    pub member: MemberId,
+    pub generation: Option<u32>,
+    pub wait: Duration,
 }
 
 impl Call for MemberHeartbeat {
@@ -139,94 +128,94 @@ impl Call for MemberHeartbeat {
 
 /// Changes a member's subscription.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Subscribe {
-    pub(super) group: GroupName,
-    pub(super) member: MemberId,
+pub struct Subscribe {
+    pub group: GroupName,
+    pub member: MemberId,
     pub(super) subscription: Subscription,
     pub(super) metadata_revision: u64,
 }
 
 /// Removes a member. With auto-commit, first commits the records that it has received.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Leave {
-    pub(super) group: GroupName,
-    pub(super) member: MemberId,
+pub struct Leave {
+    pub group: GroupName,
+    pub member: MemberId,
     pub(super) received: Received,
 }
 
 /// Commits offsets for a group.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Commit {
-    pub(super) group: GroupName,
-    pub(super) by: Committer,
-    pub(super) offsets: Vec<OffsetCommit>,
+pub struct Commit {
+    pub group: GroupName,
+    pub by: Committer,
+    pub offsets: Vec<OffsetCommit>,
     pub(super) metadata_revision: u64,
 }
 
 /// Commits the offsets that follow the records that a member has received.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct CommitReceived {
-    pub(super) group: GroupName,
-    pub(super) member: MemberId,
+pub struct CommitReceived {
+    pub group: GroupName,
+    pub member: MemberId,
     pub(super) received: Received,
 }
 
 /// Deletes committed offsets.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct DeleteOffsets {
-    pub(super) group: GroupName,
-    pub(super) partitions: Partitions,
+pub struct DeleteOffsets {
+    pub group: GroupName,
+    pub partitions: Partitions,
 }
 
 /// Removes a group without members.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct DeleteGroup {
-    pub(super) group: GroupName,
+pub struct DeleteGroup {
+    pub group: GroupName,
 }
 
 /// Requests the groups of a coordinator.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct ListGroups;
+pub struct ListGroups;
 
 /// The groups of a coordinator.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GroupList {
-    pub(super) leader: NodeId,
-    pub(super) rows: Vec<GroupListingRow>,
+    pub leader: NodeId,
+    pub rows: Vec<GroupListingRow>,
 }
 
 /// Requests the description of a group and its committed offsets.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct DescribeGroup {
-    pub(super) group: GroupName,
+pub struct DescribeGroup {
+    pub group: GroupName,
 }
 
 /// A group, and the coordinator's leader that described it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct DescribeGroupReply {
-    pub(super) leader: NodeId,
-    pub(super) group: GroupSnapshot,
+    pub leader: NodeId,
+    pub group: GroupSnapshot,
 }
 
 /// Requests a group's committed offsets for the given partitions, or for all.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetCommitted {
-    pub(super) group: GroupName,
-    pub(super) partitions: Option<Vec<TopicPartition>>,
+pub struct GetCommitted {
+    pub group: GroupName,
+    pub partitions: Option<Vec<TopicPartition>>,
 }
 
 /// Requests offsets like [`GetCommitted`], each with whether a transaction is replacing it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetOffsetsWithStability {
-    pub(super) group: GroupName,
-    pub(super) partitions: Option<Vec<TopicPartition>>,
+pub struct GetOffsetsWithStability {
+    pub group: GroupName,
+    pub partitions: Option<Vec<TopicPartition>>,
 }
 
 /// Begins a poll of a member with `delivery=server`, and requests the positions to read from.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct BeginPoll {
-    pub(super) group: GroupName,
-    pub(super) member: MemberId,
+pub struct BeginPoll {
+    pub group: GroupName,
+    pub member: MemberId,
     pub(super) received: Received,
 }
 
@@ -234,45 +223,45 @@ pub(crate) struct BeginPoll {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BeginPollReply {
     /// The member's current assignment.
-    pub(super) assignment: MemberAssignment,
+    pub assignment: MemberAssignment,
     /// The position in each assigned partition.
-    pub(super) start: PollStart,
+    pub start: PollStart,
     /// Where to start in partitions that have no position.
-    pub(super) reset: OffsetReset,
+    pub reset: OffsetReset,
     /// The member's heartbeat interval.
     pub(super) beat_every: Duration,
 }
 
 /// Ends a poll by advancing the member past the records that node `by` is about to send to it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct EndPoll {
-    pub(super) group: GroupName,
-    pub(super) member: MemberId,
+pub struct EndPoll {
+    pub group: GroupName,
+    pub member: MemberId,
     pub(super) ticket: u64,
     pub(super) advances: Vec<Advance>,
-    pub(super) by: NodeId,
+    pub by: NodeId,
 }
 
 /// Moves a member to other offsets.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Seek {
-    pub(super) group: GroupName,
-    pub(super) member: MemberId,
-    pub(super) to: Vec<(TopicPartition, u64)>,
+pub struct Seek {
+    pub group: GroupName,
+    pub member: MemberId,
+    pub to: Vec<(TopicPartition, u64)>,
 }
 
 /// Requests a member's positions.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetPositions {
-    pub(super) group: GroupName,
-    pub(super) member: MemberId,
+pub struct GetPositions {
+    pub group: GroupName,
+    pub member: MemberId,
 }
 
 /// Queries whether the client received the complete response to a poll. It is sent to the node that
 /// served the poll, which need not be the coordinator.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct CheckPollDelivery {
-    pub(super) group: GroupName,
-    pub(super) member: MemberId,
-    pub(super) number: u64,
+pub struct CheckPollDelivery {
+    pub group: GroupName,
+    pub member: MemberId,
+    pub number: u64,
 }

@@ -75,10 +75,10 @@ impl From<NotServed> for ClassicError {
 /// The context of one request for one group, on a coordinator that this node leads.
 pub(super) struct ClassicRequestContext<'a> {
     groups: &'a ConsumerGroups,
-    pub(super) coordinator: Arc<Coordinator>,
+    pub coordinator: Arc<Coordinator>,
     target: Target,
     name: &'a GroupName,
-    pub(super) term: u64,
+    pub term: u64,
 }
 
 impl ConsumerGroups {

@@ -47,13 +47,13 @@ const TIMER_COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of timer-driven commands that are proposed concurrently.
 const COMMANDS_IN_FLIGHT_MAX: usize = 16;
 /// The delay before a failed command is retried.
-pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(250);
+pub const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 
 /// The replica of one coordinator.
-pub(super) struct Coordinator {
-    pub(super) group: Group,
+pub struct Coordinator {
+    pub group: Group,
     /// The committed state of the coordinator's groups.
-    pub(super) groups: GroupsReader,
+    pub groups: GroupsReader,
     /// The committed state of its transactions.
     transactions: TransactionsReader,
     leadership: Mutex<Leadership>,
@@ -62,7 +62,7 @@ pub(super) struct Coordinator {
     /// Wakes the session clock when a share group may have gained a member.
     pub(super) share_changed: Notify,
     /// Orders the offsets of transactions and their ends.
-    pub(super) gate: Arc<Gate>,
+    pub gate: Arc<Gate>,
     /// Has one permit, held by the request that evicts empty groups.
     eviction_lock: Semaphore,
     /// Counts the rounds of evictions.
@@ -98,12 +98,12 @@ impl Coordinator {
     }
 
     /// Returns a group with its current members, or an error if the group is unknown.
-    pub(super) fn members(&self, name: &GroupName) -> Result<Arc<Members>, Error> {
+    pub fn members(&self, name: &GroupName) -> Result<Arc<Members>, Error> {
         self.groups.group(name)
     }
 
     /// Returns the current term if this replica is the leader.
-    pub(super) fn term(&self) -> Option<u64> {
+    pub fn term(&self) -> Option<u64> {
         match self.group.role() {
             Role::Leading { term } => Some(term.get()),
             Role::Following { .. } | Role::Electing { .. } | Role::Taking { .. } => None,
@@ -194,17 +194,17 @@ impl Coordinator {
 }
 
 /// Returns the current time in milliseconds since the Unix epoch.
-pub(super) fn now_ms() -> i64 {
+pub fn now_ms() -> i64 {
     Timestamp::now().as_millisecond()
 }
 
 /// The context of one request or one timer tick on a local coordinator.
 #[derive(Clone, Copy)]
 pub(super) struct CoordinatorContext<'a> {
-    pub(super) groups: &'a ConsumerGroups,
-    pub(super) coordinator: &'a Coordinator,
-    pub(super) target: &'a Target,
-    pub(super) deadline: Instant,
+    pub groups: &'a ConsumerGroups,
+    pub coordinator: &'a Coordinator,
+    pub target: &'a Target,
+    pub deadline: Instant,
 }
 
 impl CoordinatorContext<'_> {
@@ -217,7 +217,7 @@ impl CoordinatorContext<'_> {
 
     /// Confirms that this node still leads the coordinator and has applied everything that was
     /// committed before the call.
-    pub(super) async fn confirm_leadership(&self) -> Result<u64, NotServed> {
+    pub async fn confirm_leadership(&self) -> Result<u64, NotServed> {
         let term = self.leader_term()?;
         let _stage = stages::begin(Stage::Confirm, Some(self.coordinator.group.id()));
         match self.coordinator.group.linearize(self.deadline).await {
@@ -232,7 +232,7 @@ impl CoordinatorContext<'_> {
 
     /// Proposes a command and returns its result. If the coordinator is full, evicts empty groups
     /// without offsets and retries.
-    pub(super) async fn execute(&self, command: &Command) -> Result<Applied, NotServed> {
+    pub async fn execute(&self, command: &Command) -> Result<Applied, NotServed> {
         self.execute_entry(|| self.propose(command)).await
     }
 
@@ -273,7 +273,7 @@ impl CoordinatorContext<'_> {
     }
 
     /// Proposes an encoded command once.
-    pub(super) async fn propose_entry(
+    pub async fn propose_entry(
         &self,
         command: Vec<u8>,
         ordered: Option<Ordered>,
@@ -383,7 +383,7 @@ impl CoordinatorContext<'_> {
 impl ConsumerGroups {
     /// Opens a coordinator's replica and starts its timer tasks, which run until it is closed.
     /// Returns the replica and its transactions.
-    pub(crate) async fn open(
+    pub async fn open(
         self: &Arc<Self>,
         spec: GroupSpec,
     ) -> io::Result<(Group, TransactionsReader)> {
@@ -406,25 +406,25 @@ impl ConsumerGroups {
     }
 
     /// Drops a coordinator whose replica was removed from this node.
-    pub(crate) fn remove_coordinator(&self, group: GroupId) {
+    pub fn remove_coordinator(&self, group: GroupId) {
         self.coordinators.lock().remove(&group);
     }
 
     /// Returns a coordinator whose replica is open on this node.
-    pub(super) fn coordinator(&self, group: GroupId) -> Result<Arc<Coordinator>, NotServed> {
+    pub fn coordinator(&self, group: GroupId) -> Result<Arc<Coordinator>, NotServed> {
         let coordinators = self.coordinators.lock();
         coordinators.get(&group).cloned().ok_or_else(NotServed::no_leader)
     }
 
     /// Returns the state of the coordinators that have a replica on this node.
-    pub(crate) fn local_states(&self) -> Vec<(GroupId, GroupsReader, TransactionsReader)> {
+    pub fn local_states(&self) -> Vec<(GroupId, GroupsReader, TransactionsReader)> {
         let coordinators = self.coordinators.lock();
         let states = coordinators.iter();
         states.map(|(id, it)| (*id, it.groups.clone(), it.transactions.clone())).collect()
     }
 
     /// Returns the memory used by the groups of the local coordinators and by the poll receipts.
-    pub(crate) fn memory(&self) -> [MemoryPart; 2] {
+    pub fn memory(&self) -> [MemoryPart; 2] {
         let coordinators = self.coordinators.lock();
         let bytes = coordinators
             .values()

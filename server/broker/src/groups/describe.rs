@@ -46,11 +46,11 @@ pub(crate) struct GroupListingRow {
 pub(crate) struct GroupSnapshot {
     row: GroupListingRow,
     now: CurrentGroup,
-    pub(super) offsets: Vec<(TopicPartition, Committed)>,
+    pub offsets: Vec<(TopicPartition, Committed)>,
 }
 
 impl GroupListingRow {
-    pub(super) fn new(name: &GroupName, current: &CurrentGroup) -> Self {
+    pub fn new(name: &GroupName, current: &CurrentGroup) -> Self {
         let (state, members, generation, assignor) = match current {
             CurrentGroup::Native(group) => {
                 let assignor = group.basis().map_or_default(|basis| basis.assignor);
@@ -76,7 +76,7 @@ impl GroupListingRow {
         }
     }
 
-    pub(super) fn summary(self, coordinator: u64) -> GroupSummary {
+    pub fn summary(self, coordinator: u64) -> GroupSummary {
         GroupSummary {
             group: self.name.to_string(),
             state: self.state.name().to_owned(),
@@ -89,14 +89,14 @@ impl GroupListingRow {
 }
 
 impl GroupSnapshot {
-    pub(super) fn new(groups: &Groups, name: &GroupName, current: CurrentGroup) -> Self {
+    pub fn new(groups: &Groups, name: &GroupName, current: CurrentGroup) -> Self {
         let offsets = groups.offsets(name).into_iter().flat_map(Offsets::iter);
         let offsets = offsets.map(|(tp, stored)| (tp.clone(), stored.clone())).collect();
         Self { row: GroupListingRow::new(name, &current), now: current, offsets }
     }
 
     /// Returns the description of a member, or an error if it is not in the group.
-    pub(super) fn member(&self, id: &MemberId) -> Result<MemberView, Error> {
+    pub fn member(&self, id: &MemberId) -> Result<MemberView, Error> {
         match &self.now {
             CurrentGroup::Native(group) => Ok(member_view(group.member(id)?)),
             CurrentGroup::Classic { group, .. } => {
@@ -267,7 +267,7 @@ impl ConsumerGroups {
     }
 
     /// Returns the progress of each group that this node coordinates.
-    pub(crate) fn local_progress(&self) -> Vec<GroupProgress> {
+    pub fn local_progress(&self) -> Vec<GroupProgress> {
         let image = self.router.image();
         let coordinators: Vec<_> = self.coordinators.lock().values().cloned().collect();
         let progress = |groups: &Groups| -> Vec<GroupProgress> {
@@ -288,7 +288,7 @@ impl ConsumerGroups {
 
     /// Describes a group, with the log offsets and the lag of every partition that it reads or
     /// has read.
-    pub(super) async fn view(&self, snapshot: &GroupSnapshot, coordinator: u64) -> GroupView {
+    pub async fn view(&self, snapshot: &GroupSnapshot, coordinator: u64) -> GroupView {
         let image = self.router.image();
         // Ignore offsets from an earlier topic of the same name.
         let stored: BTreeMap<&TopicPartition, &Committed> = snapshot

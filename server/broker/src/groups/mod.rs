@@ -45,19 +45,18 @@ mod start_offsets;
 mod unused_starts;
 
 pub(super) use activity::GetGroupActivity;
-pub(super) use bulk::{CommitForward, ExportOffsets};
-pub(super) use calls::{
+pub use bulk::{CommitForward, ExportOffsets};
+pub use calls::{
     BeginPoll, CheckPollDelivery, Commit, CommitReceived, DeleteGroup, DeleteOffsets,
     DescribeGroup, EndPoll, GetCommitted, GetOffsetsWithStability, GetPositions, Join, Leave,
     ListGroups, MemberHeartbeat, Seek, Subscribe,
 };
 pub use classic::CurrentGroup;
-pub use classic_requests::FIRST_EPOCH;
-pub use classic_requests::{ClassicError, ClassicSession};
+pub use classic_requests::{ClassicError, ClassicSession, FIRST_EPOCH};
 pub use origin::member_host;
-pub(super) use partition_commits::GetPartitionCommits;
+pub use partition_commits::GetPartitionCommits;
 pub(super) use pending::TransactionOffsets;
-pub(crate) use progress::GroupProgress;
+pub use progress::GroupProgress;
 pub(super) use readers::{GetExpiringOffsets, GetHolds, StartAddedPartitions};
 pub use receipts::Receipt;
 pub use request::{
@@ -65,7 +64,7 @@ pub use request::{
     Heartbeat, JoinGroup, Joined, NewOffset, OffsetReset, Poll, Polled, PolledPartition,
     ResetOffsets, ResetTo, SeekTo,
 };
-pub(super) use reset_marks::GetResets;
+pub use reset_marks::GetResets;
 
 use super::access::Access;
 use super::cluster::{Change, Cluster};
@@ -117,7 +116,7 @@ pub struct ConsumerGroups {
     read_starts: ReadStarts,
     /// The lag trends of the groups that this node coordinates. The monitor adds a round of samples
     /// every few seconds.
-    pub(crate) trends: Mutex<Trends>,
+    pub trends: Mutex<Trends>,
     live: LiveConfig,
     /// The coordinators whose replicas are open on this node.
     coordinators: Mutex<BTreeMap<GroupId, Arc<Coordinator>>>,
@@ -130,7 +129,7 @@ pub struct ConsumerGroups {
 }
 
 impl ConsumerGroups {
-    pub(super) fn new(
+    pub fn new(
         router: Arc<Router>,
         replicas: Arc<Replicas>,
         cluster: Arc<Cluster>,

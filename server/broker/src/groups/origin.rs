@@ -48,7 +48,7 @@ pub(super) fn is_origin(setting: &str) -> bool {
 }
 
 /// The cluster's ACLs, applied to the users who added members.
-pub(super) struct MemberAcls(pub(super) Arc<Access>);
+pub(super) struct MemberAcls(pub Arc<Access>);
 
 impl MemberAcls {
     fn permissions(&self, member: &MemberSpec, user: &str) -> Option<Arc<Permissions>> {

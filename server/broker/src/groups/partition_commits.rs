@@ -17,7 +17,7 @@ type Commits = Vec<(String, Option<u64>)>;
 
 /// Requests the commits in a partition from a coordinator.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetPartitionCommits {
+pub struct GetPartitionCommits {
     at: TopicPartition,
     topic_id: Uuid,
 }

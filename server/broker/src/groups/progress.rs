@@ -18,27 +18,27 @@ const ACTIVE_MS: i64 = 60_000;
 pub(super) type HostedMember = (MemberView, Option<String>);
 
 /// The progress of a consumer group.
-pub(crate) struct GroupProgress {
-    pub(crate) name: GroupName,
-    pub(crate) members: usize,
+pub struct GroupProgress {
+    pub name: GroupName,
+    pub members: usize,
     last_commit_ms: Option<i64>,
     /// The partitions that are assigned, have a committed offset or are unattended, in order.
-    pub(crate) partitions: Vec<PartitionProgress>,
+    pub partitions: Vec<PartitionProgress>,
 }
 
 /// The progress of a consumer group in one partition.
 pub(crate) struct PartitionProgress {
-    pub(crate) at: TopicPartition,
+    pub at: TopicPartition,
     /// The partition's Raft group, which differs from that of an earlier topic of the same name.
-    pub(crate) log: GroupId,
-    pub(crate) position: Position,
+    pub log: GroupId,
+    pub position: Position,
     /// The partition's owner, if the lag depends on where it has started.
-    pub(crate) reader: Option<MemberKeys>,
+    pub reader: Option<MemberKeys>,
 }
 
 impl GroupProgress {
     /// `stored` must not have offsets of deleted topics.
-    pub(super) fn new(
+    pub fn new(
         image: &Image,
         name: &GroupName,
         members: &[HostedMember],
@@ -86,17 +86,17 @@ impl GroupProgress {
 
     /// Returns whether anything may be consuming for the group. Most groups of an old cluster are
     /// not active.
-    pub(crate) fn is_active(&self, now_ms: i64) -> bool {
+    pub fn is_active(&self, now_ms: i64) -> bool {
         self.members > 0 || self.last_commit_ms.is_some_and(|ms| now_ms - ms < ACTIVE_MS)
     }
 
-    pub(crate) fn readers(&self) -> Vec<MemberKeys> {
+    pub fn readers(&self) -> Vec<MemberKeys> {
         self.partitions.iter().filter_map(|partition| partition.reader).collect()
     }
 }
 
 impl PartitionProgress {
-    pub(crate) fn lag_start(&self, starts: &ReadStarts) -> LagStart {
+    pub fn lag_start(&self, starts: &ReadStarts) -> LagStart {
         lag_start(self.position, self.reader.and_then(|reader| starts.get(reader)))
     }
 }

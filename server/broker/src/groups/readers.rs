@@ -62,10 +62,7 @@ declare_call!(GetExpiringOffsets => ExpiringOffsets, 117, Safe);
 impl ConsumerGroups {
     /// Returns the holds of all groups on `partitions`. Fails unless every coordinator responds.
     #[boxed]
-    pub(crate) async fn holds(
-        &self,
-        partitions: BTreeMap<TopicPartition, Uuid>,
-    ) -> Result<Holds, Error> {
+    pub async fn holds(&self, partitions: BTreeMap<TopicPartition, Uuid>) -> Result<Holds, Error> {
         let mut all = Holds::new();
         let deadline = Instant::now() + READ_TIMEOUT;
         for reply in self.call_coordinators(GetHolds(partitions), deadline).await {
@@ -81,7 +78,7 @@ impl ConsumerGroups {
     /// Returns the offsets that nobody has used after `used_by_ms`, by partition and group. Fails
     /// unless every coordinator responds.
     #[boxed]
-    pub(crate) async fn expiring_offsets(
+    pub async fn expiring_offsets(
         &self,
         used_by_ms: i64,
         deadline: Instant,
@@ -99,7 +96,7 @@ impl ConsumerGroups {
     /// when it grows to `count`. This precedes the growth, because a Kafka client that finds no
     /// offset starts at the end.
     #[boxed]
-    pub(crate) async fn start_added_partitions(
+    pub async fn start_added_partitions(
         &self,
         name: &TopicName,
         count: u32,

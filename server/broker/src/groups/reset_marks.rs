@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 /// Requests the resets after a mark.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetResets {
+pub struct GetResets {
     group: GroupName,
     seen: ResetMark,
     partitions: Vec<TopicPartition>,

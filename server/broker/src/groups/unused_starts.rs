@@ -36,7 +36,7 @@ impl ConsumerGroups {
     }
 
     /// Deletes the unused starts in those of `groups` that are coordinators which this node leads.
-    pub(crate) async fn drop_unused_starts(&self, groups: &[Group]) {
+    pub async fn drop_unused_starts(&self, groups: &[Group]) {
         for group in groups {
             if let Ok(coordinator) = self.coordinator(group.id())
                 && let Role::Leading { term } = group.role()

@@ -22,7 +22,7 @@ const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Requests that a replica maintain an index.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct KeepIndex;
+pub struct KeepIndex;
 
 declare_call!(KeepIndex => (), 129, Safe);
 plain_messages!(KeepIndex);
@@ -36,14 +36,14 @@ impl Serve<KeepIndex> for Replicas {
 }
 
 pub(crate) struct Indexer {
-    pub(crate) router: Arc<Router>,
-    pub(crate) replicas: Arc<Replicas>,
-    pub(crate) tasks: Tasks,
+    pub router: Arc<Router>,
+    pub replicas: Arc<Replicas>,
+    pub tasks: Tasks,
 }
 
 impl Indexer {
     /// Runs for the lifetime of the broker.
-    pub(crate) async fn run(self) {
+    pub async fn run(self) {
         let indexes = &self.replicas.key_indexes;
         let mut images = self.router.images();
         images.mark_changed();

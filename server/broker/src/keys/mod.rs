@@ -18,7 +18,8 @@ mod query;
 mod watch;
 
 pub use follower::{KeyFollower, StreamPosition};
-pub(crate) use indexer::{Indexer, KeepIndex};
+pub(crate) use indexer::Indexer;
+pub use indexer::KeepIndex;
 
 use crate::replicas::{KEY_WAIT_MAX, READ_TIMEOUT, Replicas, undecided_key};
 use crate::routing::Router;
@@ -88,7 +89,7 @@ impl FoundKey {
 }
 
 impl Keys {
-    pub(crate) fn new(router: Arc<Router>, replicas: Arc<Replicas>, tasks: Tasks) -> Self {
+    pub fn new(router: Arc<Router>, replicas: Arc<Replicas>, tasks: Tasks) -> Self {
         let watches = Watches::new(Arc::clone(&replicas), tasks);
         Self { router, replicas, watches }
     }

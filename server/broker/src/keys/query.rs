@@ -28,20 +28,17 @@ struct PlannedCall<'a> {
 
 /// One query in the partitions of a topic.
 pub(super) struct TopicQuery<'a> {
-    pub(super) keys: &'a Keys,
-    pub(super) topic: &'a TopicName,
-    pub(super) query: &'a KeyQuery,
-    pub(super) lookup: Lookup,
-    pub(super) deadline: Instant,
+    pub keys: &'a Keys,
+    pub topic: &'a TopicName,
+    pub query: &'a KeyQuery,
+    pub lookup: Lookup,
+    pub deadline: Instant,
 }
 
 impl TopicQuery<'_> {
     /// Returns the page of each partition. Except for [`Lookup::Leader`], the pages and this node's
     /// metadata then reflect all that was committed before this call.
-    pub(super) async fn run(
-        &self,
-        partitions: &[PartitionId],
-    ) -> Result<BTreeMap<u32, KeyPage>, Error> {
+    pub async fn run(&self, partitions: &[PartitionId]) -> Result<BTreeMap<u32, KeyPage>, Error> {
         let router = &self.keys.router;
         let image = router.image();
         let mut placed = Vec::with_capacity(partitions.len());

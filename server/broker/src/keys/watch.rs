@@ -61,7 +61,7 @@ struct Subscriber {
 }
 
 /// One stream's subscription, which ends on drop.
-pub(super) struct Subscription {
+pub struct Subscription {
     topic: Arc<TopicWatch>,
     id: u64,
     selector: KeySelector,
@@ -72,13 +72,13 @@ pub(super) struct Subscription {
 /// The state of a watch for one subscriber.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Watched {
-    pub(super) serial: u64,
-    pub(super) next: u64,
-    pub(super) matches: Option<Range<u64>>,
+    pub serial: u64,
+    pub next: u64,
+    pub matches: Option<Range<u64>>,
 }
 
 impl Watches {
-    pub(super) fn new(replicas: Arc<Replicas>, tasks: Tasks) -> Self {
+    pub fn new(replicas: Arc<Replicas>, tasks: Tasks) -> Self {
         Self { replicas, tasks, topics: Mutex::default() }
     }
 
@@ -108,7 +108,7 @@ impl Watches {
 
     /// Returns the state of a partition's watch for a stream that has reached `position`. If the
     /// partition has no watch, one starts at `start`.
-    pub(super) fn observe(
+    pub fn observe(
         &self,
         subscription: &Subscription,
         partition: u32,

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// The coordinator's view of a group's position in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Position {
+pub enum Position {
     Committed(u64),
     /// The partition is assigned to a member, and has no committed offset.
     Uncommitted(Policy, Commits),
@@ -33,7 +33,7 @@ pub(crate) enum Commits {
 
 /// Where a member with an undeclared policy has started. Of two values, the smaller one holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum ReadStart {
+pub enum ReadStart {
     /// The offset of its first fetch.
     Fetched(u64),
     /// No fetch was seen. This was the end of the log when the member already had the partition.
@@ -50,7 +50,7 @@ pub(crate) enum LagStart {
 }
 
 impl LagStart {
-    pub(crate) fn offset(self) -> u64 {
+    pub fn offset(self) -> u64 {
         match self {
             Self::At(offset) => offset,
             Self::End => u64::MAX,
@@ -60,12 +60,12 @@ impl LagStart {
 
 impl Position {
     /// Returns whether `start` would count as the start of the lag.
-    pub(crate) fn uses(self, start: ReadStart) -> bool {
+    pub fn uses(self, start: ReadStart) -> bool {
         lag_start(self, Some(start)) != lag_start(self, None)
     }
 }
 
-pub(crate) fn lag_start(position: Position, read: Option<ReadStart>) -> LagStart {
+pub fn lag_start(position: Position, read: Option<ReadStart>) -> LagStart {
     match position {
         Position::Committed(offset) => LagStart::At(offset),
         Position::Uncommitted(Policy::First, _) | Position::Unattended => LagStart::At(0),

@@ -26,7 +26,7 @@ const AMBIGUITY: Duration = Duration::from_secs(1);
 
 /// A digest of a partition and some names, whose size does not depend on what clients send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Key(pub(super) [u8; 8]);
+pub struct Key(pub(super) [u8; 8]);
 
 impl Key {
     fn new(partition: GroupId, names: &[&str]) -> Self {
@@ -51,14 +51,14 @@ fn shorten(client_id: &str) -> &str {
 
 /// The keys of one member in one partition.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct MemberKeys {
-    pub(super) start: Key,
-    pub(super) lookup: Key,
-    pub(super) fetch: Key,
+pub struct MemberKeys {
+    pub start: Key,
+    pub lookup: Key,
+    pub fetch: Key,
 }
 
 impl MemberKeys {
-    pub(crate) fn new(
+    pub fn new(
         partition: GroupId,
         group: &str,
         member_id: &str,
@@ -87,7 +87,7 @@ pub(super) struct FirstRead {
 pub(super) struct FirstReads(VecDeque<(Key, Instant, u64)>);
 
 impl FirstReads {
-    pub(super) fn record(&mut self, key: Key, offset: u64) {
+    pub fn record(&mut self, key: Key, offset: u64) {
         if self.0.len() >= FIRST_READS_MAX {
             self.0.pop_front();
         }
@@ -98,7 +98,7 @@ impl FirstReads {
         self.0.drain(..self.0.partition_point(|(_, at, _)| at.elapsed() > FIRST_READ_AGE_MAX));
     }
 
-    pub(super) fn find(&self, keys: &BTreeSet<Key>) -> Vec<(Key, FirstRead)> {
+    pub fn find(&self, keys: &BTreeSet<Key>) -> Vec<(Key, FirstRead)> {
         let now = Instant::now();
         let found = self.0.iter().filter(|(key, ..)| keys.contains(key));
         found.map(|&(key, at, offset)| (key, FirstRead { age: now - at, offset })).collect()
@@ -111,7 +111,7 @@ pub struct ConnectionReads(Mutex<BTreeMap<GroupId, Instant>>);
 
 impl ConnectionReads {
     /// Records a fetch, and returns whether it is a first one.
-    pub(super) fn insert(&self, partition: GroupId) -> bool {
+    pub fn insert(&self, partition: GroupId) -> bool {
         let mut fetched = self.0.lock();
         if fetched.contains_key(&partition) {
             return false;
@@ -137,7 +137,7 @@ impl ConnectionReads {
 ///
 /// Consumers of several groups may share a host and a client id. If they start together, the
 /// highest offset counts for all of them, so that none is charged with records that it has skipped.
-pub(super) fn first_offset(lookups: &[FirstRead], fetches: &[FirstRead]) -> Option<u64> {
+pub fn first_offset(lookups: &[FirstRead], fetches: &[FirstRead]) -> Option<u64> {
     let fetch_ages = || fetches.iter().map(|fetch| fetch.age);
     let latest_fetch = fetch_ages().min()?;
     let lookup_ages = lookups.iter().map(|lookup| lookup.age.saturating_add(AGE_TOLERANCE));

@@ -15,9 +15,9 @@ mod read_starts;
 mod start_table;
 mod trend;
 
-pub(crate) use definition::{Commits, LagStart, Policy, Position, ReadStart, lag_start};
-pub use first_reads::ConnectionReads;
-pub(crate) use first_reads::MemberKeys;
-pub use read_starts::ReadStarts;
-pub(crate) use read_starts::{GetFirstReads, ShareReadStarts};
-pub(crate) use trend::{Reading, Symptoms, Trend, Trends};
+pub(crate) use definition::{Commits, LagStart, Policy};
+pub use definition::{Position, ReadStart, lag_start};
+pub use first_reads::{ConnectionReads, MemberKeys};
+pub use read_starts::{GetFirstReads, ReadStarts, ShareReadStarts};
+pub use trend::Reading;
+pub(crate) use trend::{Symptoms, Trend, Trends};

@@ -24,7 +24,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Requests the first requests and the start offsets that a broker has under these keys.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetFirstReads(BTreeSet<Key>);
+pub struct GetFirstReads(BTreeSet<Key>);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct KnownReads {
@@ -34,7 +34,7 @@ pub(crate) struct KnownReads {
 
 /// Adds start offsets to a broker's table, or confirms that they are still in use.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct ShareReadStarts(Vec<(Key, ReadStart)>);
+pub struct ShareReadStarts(Vec<(Key, ReadStart)>);
 
 declare_call!(GetFirstReads => KnownReads, 210, Safe);
 
@@ -50,7 +50,7 @@ pub struct ReadStarts {
 }
 
 impl ReadStarts {
-    pub(crate) fn new(router: Arc<Router>, state: State) -> Self {
+    pub fn new(router: Arc<Router>, state: State) -> Self {
         Self { router, first_reads: Mutex::default(), table: StartTable::open(state) }
     }
 
@@ -86,12 +86,12 @@ impl ReadStarts {
     }
 
     /// Returns where a member has started, as far as this node knows.
-    pub(crate) fn get(&self, member: MemberKeys) -> Option<ReadStart> {
+    pub fn get(&self, member: MemberKeys) -> Option<ReadStart> {
         self.table.get(member.start)
     }
 
     /// Asks all brokers about the members whose first fetch this node does not know.
-    pub(crate) async fn find(&self, mut members: Vec<MemberKeys>) {
+    pub async fn find(&self, mut members: Vec<MemberKeys>) {
         members.retain(|member| !matches!(self.get(*member), Some(ReadStart::Fetched(_))));
         members.truncate(READ_STARTS_MAX);
         if members.is_empty() {
@@ -118,7 +118,7 @@ impl ReadStarts {
     }
 
     /// Keeps `starts` on all brokers, and lets what is no longer in use expire on this one.
-    pub(crate) async fn confirm(&self, starts: Vec<(MemberKeys, ReadStart)>) {
+    pub async fn confirm(&self, starts: Vec<(MemberKeys, ReadStart)>) {
         self.first_reads.lock().expire();
         let starts = starts.into_iter().take(READ_STARTS_MAX);
         self.share(starts.map(|(member, start)| (member.start, start)).collect()).await;

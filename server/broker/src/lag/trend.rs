@@ -21,11 +21,11 @@ const BASELINE_MS: i64 = 30_000;
 
 /// A group's lag in one partition at one time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Reading {
-    pub(crate) at_ms: i64,
+pub struct Reading {
+    pub at_ms: i64,
     /// The offset from which records are lag.
-    pub(crate) start: u64,
-    pub(crate) records: u64,
+    pub start: u64,
+    pub records: u64,
 }
 
 /// What the samples of one group and partition have shown.
@@ -59,7 +59,7 @@ pub(crate) struct Trends(BTreeMap<GroupName, BTreeMap<GroupId, Trend>>);
 
 impl Trends {
     /// Adds a round of samples, and forgets the trends that it lacks.
-    pub(crate) fn record(&mut self, samples: Vec<(&GroupName, GroupId, Reading)>) {
+    pub fn record(&mut self, samples: Vec<(&GroupName, GroupId, Reading)>) {
         let previous = std::mem::take(self);
         for (group, log, sample) in samples.into_iter().take(TRENDS_MAX) {
             let trend = Trend::after(previous.get(group, log), sample);
@@ -67,7 +67,7 @@ impl Trends {
         }
     }
 
-    pub(crate) fn of_group(&self, group: &GroupName) -> BTreeMap<GroupId, Trend> {
+    pub fn of_group(&self, group: &GroupName) -> BTreeMap<GroupId, Trend> {
         self.0.get(group).cloned().unwrap_or_default()
     }
 
@@ -79,9 +79,9 @@ impl Trends {
 /// What is known about a group in a partition whose lag could be measured.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Symptoms {
-    pub(crate) now: Reading,
+    pub now: Reading,
     /// The time of the oldest unread record.
-    pub(crate) oldest_ms: Option<i64>,
+    pub oldest_ms: Option<i64>,
     pub(crate) has_member: bool,
     pub(crate) committed_at_ms: Option<i64>,
     pub(crate) trend: Option<Trend>,
@@ -94,7 +94,7 @@ impl Symptoms {
         (stalled.start == self.now.start && self.now.records > 0).then_some(stalled.at_ms)
     }
 
-    pub(crate) fn progress(&self) -> LagProgress {
+    pub fn progress(&self) -> LagProgress {
         let Self { now, has_member, .. } = *self;
         let age = |ms: i64| now.at_ms.saturating_sub(ms);
         let is_stalled = self.stalled_since_ms().is_some_and(|ms| age(ms) >= STUCK_MS);

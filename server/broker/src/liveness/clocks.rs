@@ -23,7 +23,7 @@ pub(crate) struct Clocks(Mutex<BTreeMap<NodeId, (Instant, i64)>>);
 impl Clocks {
     /// Records the clock reading `ms` from a broker's response to a request that was sent at
     /// `sent_at`.
-    pub(crate) fn record(&self, broker: NodeId, sent_at: Instant, ms: i64) {
+    pub fn record(&self, broker: NodeId, sent_at: Instant, ms: i64) {
         // Assume that the broker read its clock halfway through the round trip.
         let read_at = sent_at + sent_at.elapsed() / 2;
         self.0.lock().insert(broker, (read_at, ms));
@@ -76,21 +76,21 @@ fn describe_skew(broker: NodeId, ahead_ms: i64) -> String {
 
 impl Liveness {
     /// Returns the time to use for time-based deletion, in milliseconds since the Unix epoch.
-    pub(crate) fn now_ms(&self) -> i64 {
+    pub fn now_ms(&self) -> i64 {
         let local_ms = self.replicas.now_ms();
         deletion_time(&self.clocks.readings(self.router.id(), local_ms), local_ms)
     }
 
     /// Returns whether [`Self::now_ms`] is protected against a skew of this broker's clock, as far
     /// as it can be. A broker can win an election before its first poll of the others has returned.
-    pub(crate) fn has_compared_clocks(&self) -> bool {
+    pub fn has_compared_clocks(&self) -> bool {
         let is_alone = || self.router.image().brokers().all(|broker| broker.id == self.router.id());
         let has_reading = !self.clocks.0.lock().is_empty();
         has_reading || is_alone()
     }
 
     /// Returns a description of each clock that differs from the median by more than the tolerance.
-    pub(crate) fn skewed_clocks(&self) -> BTreeMap<NodeId, String> {
+    pub fn skewed_clocks(&self) -> BTreeMap<NodeId, String> {
         let times = self.clocks.readings(self.router.id(), self.replicas.now_ms());
         let median_ms = median(&times);
         let skews = times.into_iter().map(|(broker, ms)| (broker, ms - median_ms));

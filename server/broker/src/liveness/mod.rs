@@ -10,8 +10,8 @@ mod clocks;
 mod condition;
 mod event_clock;
 
-pub(crate) use calls::{GetStatus, GroupStatus, NodeStatus};
-pub(crate) use condition::GetCondition;
+pub use calls::{GetStatus, GroupStatus, NodeStatus};
+pub use condition::GetCondition;
 
 use crate::replicas::Replicas;
 use crate::routing::{NotServed, Router};
@@ -86,7 +86,7 @@ impl Default for LivenessPollState {
 
 impl Polls {
     /// Returns how long `broker` has not responded to this node.
-    pub(crate) fn silence(&self, broker: NodeId) -> Duration {
+    pub fn silence(&self, broker: NodeId) -> Duration {
         let state = self.state();
         state.last_response.get(&broker).unwrap_or(&state.started_at).elapsed()
     }
@@ -104,12 +104,12 @@ impl Polls {
     /// Counts a registration as the response of a broker that no poll has reached yet. A new topic
     /// would otherwise avoid that broker until the next poll. Later registrations do not count,
     /// because a broker that can only send repeats them.
-    pub(crate) fn record_registration(&self, broker: NodeId) {
+    pub fn record_registration(&self, broker: NodeId) {
         self.state().last_response.entry(broker).or_insert_with(Instant::now);
     }
 
     /// Returns a broker's limit on open files, if it has reported one.
-    pub(crate) fn descriptors(&self, broker: NodeId) -> Option<usize> {
+    pub fn descriptors(&self, broker: NodeId) -> Option<usize> {
         self.state().descriptors.get(&broker).copied()
     }
 
@@ -135,7 +135,7 @@ impl Polls {
 }
 
 impl Liveness {
-    pub(crate) fn new(
+    pub fn new(
         router: Arc<Router>,
         replicas: Arc<Replicas>,
         metadata: Group,
@@ -154,7 +154,7 @@ impl Liveness {
     }
 
     /// Returns the results of the latest polls.
-    pub(crate) fn polls(&self) -> &Polls {
+    pub fn polls(&self) -> &Polls {
         &self.polls
     }
 }
@@ -180,23 +180,23 @@ impl Liveness {
     }
 
     /// Returns the send time of the last poll to which `broker` responded, unless it has expired.
-    pub(crate) fn polled_at(&self, broker: NodeId) -> Option<Instant> {
+    pub fn polled_at(&self, broker: NodeId) -> Option<Instant> {
         let sent_at = self.polls.state().last_response.get(&broker).copied();
         sent_at.filter(|sent_at| sent_at.elapsed() < POLL_TIMEOUT)
     }
 
     /// Returns the registered brokers other than this one.
-    pub(crate) fn other_brokers(&self) -> Vec<NodeId> {
+    pub fn other_brokers(&self) -> Vec<NodeId> {
         self.router.image().brokers().map(|it| it.id).filter(|id| *id != self.router.id()).collect()
     }
 
     /// Returns the time for events, in milliseconds since the Unix epoch.
-    pub(crate) fn event_time_ms(&self) -> i64 {
+    pub fn event_time_ms(&self) -> i64 {
         self.event_clock.now_ms(&self.other_brokers(), self.replicas.now_ms())
     }
 
     /// Returns whether [`Self::event_time_ms`] includes the clock of every broker.
-    pub(crate) fn has_read_all_clocks(&self) -> bool {
+    pub fn has_read_all_clocks(&self) -> bool {
         self.router.image().broker(self.router.id()).is_some()
             && self.other_brokers().into_iter().all(|id| self.event_clock.has_read(id))
     }
@@ -208,7 +208,7 @@ impl Liveness {
     }
 
     /// Returns the controller, if this node knows of one that has a quorum.
-    pub(crate) fn controller(&self) -> Option<NodeId> {
+    pub fn controller(&self) -> Option<NodeId> {
         if planted!(QuorumLossUntold) {
             return Some(self.router.id());
         }
@@ -218,7 +218,7 @@ impl Liveness {
     }
 
     /// Returns the number of groups that this node leads without a quorum.
-    pub(crate) fn groups_without_quorum(&self) -> usize {
+    pub fn groups_without_quorum(&self) -> usize {
         let lacks_quorum =
             |group: &Group| matches!(group.role(), Role::Leading { .. }) && !group.has_quorum();
         self.router.node().groups().iter().filter(|group| lacks_quorum(group)).count()
@@ -320,7 +320,7 @@ impl Liveness {
     }
 
     /// Explains that the metadata group has no quorum, and lists the brokers that do not respond.
-    pub(crate) fn describe_quorum_loss(&self, image: &Image) -> String {
+    pub fn describe_quorum_loss(&self, image: &Image) -> String {
         let summary = "the metadata group has no leader with a quorum";
         let Some(brokers) = self.describe_unresponsive(image) else { return summary.to_owned() };
         let Some(wiped) = self.router.peers().first_wiped() else {
@@ -334,7 +334,7 @@ impl Liveness {
     }
 
     /// Lists the brokers that do not respond, if there are any.
-    pub(crate) fn describe_unresponsive(&self, image: &Image) -> Option<String> {
+    pub fn describe_unresponsive(&self, image: &Image) -> Option<String> {
         let unresponsive: Vec<String> = image
             .brokers()
             .filter(|broker| !self.is_alive(broker.id))

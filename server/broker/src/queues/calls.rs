@@ -18,21 +18,21 @@ use std::time::Duration;
 
 /// Locks records in those of `groups` that the broker leads.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Acquire {
-    pub(super) queue: String,
-    pub(super) groups: Vec<GroupId>,
-    pub(super) limits: AcquireLimits,
+pub struct Acquire {
+    pub queue: String,
+    pub groups: Vec<GroupId>,
+    pub limits: AcquireLimits,
 }
 
 /// The records that a broker has locked, and what is left of the limits.
 #[derive(Debug)]
 pub(crate) struct AcquireReply {
     /// Whether the broker leads any of the partitions.
-    pub(super) is_leader: bool,
+    pub is_leader: bool,
     /// Whether some of those failed.
     pub(super) has_failures: bool,
     pub(super) acquired: Vec<Acquired>,
-    pub(super) limits: AcquireLimits,
+    pub limits: AcquireLimits,
 }
 
 declare_call!(Acquire => AcquireReply, 96, NonIdempotent);
@@ -73,10 +73,10 @@ impl Message for AcquireReply {
 /// Waits until one of `groups` that the broker leads may have a record. The reply is whether one
 /// has.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct AwaitRecords {
-    pub(super) queue: String,
-    pub(super) groups: Vec<GroupId>,
-    pub(super) wait: Duration,
+pub struct AwaitRecords {
+    pub queue: String,
+    pub groups: Vec<GroupId>,
+    pub wait: Duration,
 }
 
 impl Call for AwaitRecords {
@@ -98,9 +98,9 @@ impl Call for AwaitRecords {
 
 /// Applies one decision to deliveries of a partition.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Settle {
-    pub(super) queue: String,
-    pub(super) cursor: u64,
+pub struct Settle {
+    pub queue: String,
+    pub cursor: u64,
     /// The offset and the lock token of each delivery.
     pub(super) deliveries: Vec<(u64, u64)>,
     pub(super) disposition: Disposition,
@@ -147,14 +147,14 @@ impl Call for Settle {
 
 /// Queues the dead records among `offsets` of a partition again.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Redrive {
-    pub(super) queue: String,
-    pub(super) offsets: Range<u64>,
+pub struct Redrive {
+    pub queue: String,
+    pub offsets: Range<u64>,
 }
 
 /// The number of records that a redrive has queued.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Redriven(pub(super) u64);
+pub(crate) struct Redriven(pub u64);
 
 declare_call!(Redrive => Redriven, 99, NonIdempotent);
 
@@ -163,8 +163,8 @@ pub(super) type QueueStats = Vec<(u64, QueuePartitionView)>;
 
 /// Requests the state of the queue partitions that a broker leads.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetQueueDetails {
-    pub(super) queue: Option<String>,
+pub struct GetQueueDetails {
+    pub queue: Option<String>,
 }
 
 /// The state of a queue in one partition.
@@ -180,35 +180,35 @@ declare_call!(GetQueueDetails => Vec<PartitionDetails>, 101, Safe);
 
 /// Requests the first dead records from an offset of a partition.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct ListDead {
-    pub(super) queue: String,
-    pub(super) from: u64,
-    pub(super) max: usize,
+pub struct ListDead {
+    pub queue: String,
+    pub from: u64,
+    pub max: usize,
 }
 
 declare_call!(ListDead => Vec<DeadRecord>, 102, Safe);
 
 /// Requests the whole progress of a queue in a partition.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct ExportProgress {
-    pub(super) queue: String,
+pub struct ExportProgress {
+    pub queue: String,
 }
 
 /// An encoded progress.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Exported(#[serde(with = "serde_bytes")] pub(super) Vec<u8>);
+pub(crate) struct Exported(#[serde(with = "serde_bytes")] pub Vec<u8>);
 
 declare_call!(ExportProgress => Exported, 103, Safe);
 
 /// Replaces the progress of a queue in a partition with that of another cluster.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct ImportProgress {
-    pub(super) queue: String,
-    pub(super) source: CopySource,
+pub struct ImportProgress {
+    pub queue: String,
+    pub source: CopySource,
     /// Whether the work of this cluster's workers may be undone.
     pub(super) rewinds: bool,
     #[serde(with = "serde_bytes")]
-    pub(super) progress: Vec<u8>,
+    pub progress: Vec<u8>,
 }
 
 impl Call for ImportProgress {
@@ -226,35 +226,35 @@ impl Call for ImportProgress {
 
 /// Requests the first waiting jobs of a partition from a slot on.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct ListJobs {
-    pub(super) queue: String,
-    pub(super) key: Option<Vec<u8>>,
-    pub(super) from: Option<Slot>,
-    pub(super) max: usize,
+pub struct ListJobs {
+    pub queue: String,
+    pub key: Option<Vec<u8>>,
+    pub from: Option<Slot>,
+    pub max: usize,
 }
 
 declare_call!(ListJobs => Vec<ScheduledJob>, 106, Safe);
 
 /// Cancels or hastens jobs of a partition.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct MarkJobs {
-    pub(super) queue: String,
-    pub(super) offsets: BTreeSet<u64>,
-    pub(super) mark: Mark,
+pub struct MarkJobs {
+    pub queue: String,
+    pub offsets: BTreeSet<u64>,
+    pub mark: Mark,
 }
 
 declare_call!(MarkJobs => BTreeMap<u64, JobStatus>, 107, Idempotent);
 
 /// Counts the jobs of a partition that are removed before their time.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct CountAtRisk {
-    pub(super) queue: String,
-    pub(super) removal: Removal,
+pub struct CountAtRisk {
+    pub queue: String,
+    pub removal: Removal,
 }
 
 /// What removes records from a queue.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) enum Removal {
+pub enum Removal {
     /// A trim or a reset to this offset.
     Below(u64),
     Retention {
@@ -267,16 +267,16 @@ declare_call!(CountAtRisk => JobsAtRisk, 108, Safe);
 
 /// Requests the schedules of one queue, or of all, in the partitions that the broker leads.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetSchedules {
-    pub(super) queue: Option<String>,
+pub struct GetSchedules {
+    pub queue: Option<String>,
     pub(super) counts_risks: bool,
 }
 
 /// The schedule of a queue in one partition.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ScheduleStatus {
-    pub(super) queue: String,
-    pub(super) topic: String,
+    pub queue: String,
+    pub topic: String,
     pub(super) next_due_ms: Option<i64>,
     /// The number of jobs that retention is about to remove, if it was requested.
     pub(super) at_risk: u64,
@@ -284,27 +284,4 @@ pub(crate) struct ScheduleStatus {
 
 declare_call!(GetSchedules => Vec<ScheduleStatus>, 109, Safe);
 
-plain_messages!(
-    ListJobs,
-    Vec<ScheduledJob>,
-    MarkJobs,
-    BTreeMap<u64, JobStatus>,
-    CountAtRisk,
-    JobsAtRisk,
-    GetSchedules,
-    Vec<ScheduleStatus>,
-    GetQueueDetails,
-    Vec<PartitionDetails>,
-    ListDead,
-    Vec<DeadRecord>,
-    ExportProgress,
-    Exported,
-    ImportProgress,
-    Acquire,
-    AwaitRecords,
-    Settle,
-    Vec<ReceiptStatus>,
-    Redrive,
-    Redriven,
-    QueueStats
-);
+plain_messages!(ListJobs, MarkJobs, BTreeMap<u64, JobStatus>, CountAtRisk, JobsAtRisk, GetSchedules, GetQueueDetails, ListDead, ExportProgress, Exported, ImportProgress, Acquire, AwaitRecords, Settle, Redrive, Redriven, QueueStats);

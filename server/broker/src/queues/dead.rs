@@ -19,7 +19,7 @@ const LISTS_IN_FLIGHT_MAX: usize = 16;
 impl Queues {
     /// Returns the offset of a queue's first dead record in a partition.
     #[boxed]
-    pub(crate) async fn first_dead(
+    pub async fn first_dead(
         &self,
         queue: &str,
         at: &TopicPartition,

@@ -29,8 +29,8 @@ pub(super) struct IndexedJob {
 
 /// All such records in a range of offsets, in order.
 pub(super) struct Block {
-    pub(super) end: u64,
-    pub(super) jobs: Vec<IndexedJob>,
+    pub end: u64,
+    pub jobs: Vec<IndexedJob>,
     memory: OwnedSemaphorePermit,
 }
 
@@ -67,7 +67,7 @@ impl JobIndex {
     }
 
     /// Adds the jobs among `offsets`, if the node's budget allows it.
-    pub(super) fn keep(
+    pub fn keep(
         &mut self,
         offsets: Range<u64>,
         mut jobs: Vec<IndexedJob>,

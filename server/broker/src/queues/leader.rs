@@ -30,27 +30,27 @@ use tokio_util::sync::CancellationToken;
 pub struct QueueLeader {
     pub(super) queue_name: String,
     pub(super) queue_id: u64,
-    pub(super) cursor: u64,
-    pub(super) partition: TopicPartition,
-    pub(super) target: Target,
-    pub(super) replica: Group,
-    pub(super) term: Term,
+    pub cursor: u64,
+    pub partition: TopicPartition,
+    pub target: Target,
+    pub replica: Group,
+    pub term: Term,
     transactions: Arc<PartitionTransactions>,
     queues: Arc<PartitionQueues>,
-    pub(super) log: Partition,
-    pub(super) compactions: CompactionDecisions,
+    pub log: Partition,
+    pub compactions: CompactionDecisions,
     /// The clock of the locks. It is never set again, so a step of the wall clock ends no lock.
     lock_clock: SteadyClock,
-    pub(super) state: Mutex<State>,
+    pub state: Mutex<State>,
     /// Held while records are read and locked, so that concurrent receivers do not read the same
     /// ones.
-    pub(super) reader: tokio::sync::Mutex<Reader>,
+    pub reader: tokio::sync::Mutex<Reader>,
     pub(super) job_index: tokio::sync::Mutex<JobIndex>,
     /// Whether the last receiver did not wait for its locks here. The next one that starts here
     /// asks no other partition.
     pub(super) was_too_slow: AtomicBool,
     /// Wakes the driver when there is something to replicate.
-    pub(super) changed: Notify,
+    pub changed: Notify,
     /// Wakes the writer of dead letters.
     pub(super) has_dying: Notify,
     /// Wakes the task that reads scheduled records.
@@ -58,24 +58,24 @@ pub struct QueueLeader {
     /// Wakes the task that counts expired records.
     pub(super) has_uncounted: Notify,
     /// The number of updates that are committed.
-    pub(super) committed: watch::Sender<u64>,
+    pub committed: watch::Sender<u64>,
     /// Cancelled when the term or the cursor ends.
     pub(super) closed: CancellationToken,
 }
 
-pub(super) struct State {
+pub struct State {
     pub(super) dispatcher: Dispatcher,
     /// The number of updates that the driver has taken.
     pub(super) taken: u64,
     /// The number of the last update that a request waits for.
-    pub(super) awaited: u64,
+    pub awaited: u64,
     pub(super) dead_letter_error: Option<String>,
     /// The end of the unread offsets that are known to have no scheduled record.
     pub(super) unscheduled_below: u64,
     /// The first ready records at the last count, by the offset at which they were looked for.
     pub(super) first_ready: BTreeMap<u64, RecordTimes>,
     /// A number that increases with every change of the progress.
-    pub(super) changes: u64,
+    pub changes: u64,
     /// Whether the log start passes only superseded records, whose removal is no loss.
     is_compacted_only: bool,
     /// A recent moment, and the time of the cluster at that moment.
@@ -87,7 +87,7 @@ pub(super) struct State {
 /// The timestamp and the delivery time of a record.
 #[derive(Clone, Copy)]
 pub(super) struct RecordTimes {
-    pub(super) timestamp: i64,
+    pub timestamp: i64,
     pub(super) due_ms: Option<i64>,
 }
 
@@ -119,7 +119,7 @@ impl PendingCommit {
 impl QueueLeader {
     /// Takes over the applied progress. Returns `None` if `image` is older than that progress, or
     /// if a discard is not settled yet.
-    pub(super) fn new(
+    pub fn new(
         image: &Image,
         queue: &Queue,
         node: NodeId,
@@ -275,7 +275,7 @@ impl QueueLeader {
 
     /// Brings the dispatcher up to the current time and log start, and runs `change` with it and
     /// the last stable offset. Any changes are replicated in the background.
-    pub(super) fn update<T>(&self, change: impl FnOnce(&mut Dispatcher, u64) -> T) -> T {
+    pub fn update<T>(&self, change: impl FnOnce(&mut Dispatcher, u64) -> T) -> T {
         let watermark = self.replica.watermark();
         let end = self.transactions.last_stable_offset(&watermark);
         let State { dispatcher, is_compacted_only, wall_clock, recorded_bytes, changes, .. } =
@@ -330,10 +330,7 @@ impl QueueLeader {
         }
     }
 
-    pub(super) async fn count_records(
-        &self,
-        offsets: &Range<u64>,
-    ) -> Result<u64, PartitionReadError> {
+    pub async fn count_records(&self, offsets: &Range<u64>) -> Result<u64, PartitionReadError> {
         let counts = Box::pin(self.log.count_records(vec![offsets.clone()])).await?;
         Ok(counts.iter().sum())
     }

@@ -26,7 +26,7 @@ pub(super) enum Omission {
 }
 
 impl Omission {
-    pub(super) fn as_str(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Disabled => "disabled",
             Self::Removed => "removed",
@@ -38,13 +38,13 @@ impl Omission {
 /// A dead letter before it is encoded.
 #[derive(Clone)]
 pub(super) struct Letter {
-    pub(super) queue: String,
-    pub(super) partition: TopicPartition,
+    pub queue: String,
+    pub partition: TopicPartition,
     pub(super) dying: DyingRecord,
     /// The same for each attempt to write this letter, so that it is stored once.
     pub(super) idempotency_key: String,
-    pub(super) timestamp: i64,
-    pub(super) record: Result<LogRecord, Omission>,
+    pub timestamp: i64,
+    pub record: Result<LogRecord, Omission>,
 }
 
 impl Letter {
@@ -56,7 +56,7 @@ impl Letter {
 
     /// Encodes the letter, or returns `None` if no batch can hold it. This may take long for a
     /// large record.
-    pub(super) fn encode(&self) -> Option<RecordBatch> {
+    pub fn encode(&self) -> Option<RecordBatch> {
         let record = self.record.as_ref().ok();
         let decoded = record.map(|it| it.record.decode());
         let own: Vec<_> =

@@ -47,15 +47,14 @@ mod upcoming;
 
 pub use acquire::{AcquireLimits, Acquired, DeliveredRange, RECEIVE_BYTES_MAX};
 pub use admin::QueueEdit;
-pub use calls::PartitionDetails;
-pub(super) use calls::{
+pub use calls::{
     Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetSchedules,
-    ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Removal, Settle,
+    ImportProgress, ListDead, ListJobs, MarkJobs, PartitionDetails, Redrive, Removal, Settle,
 };
 pub use jobs::JobFilter;
 pub use leader::{PendingCommit, QueueLeader};
 pub use receive::Receive;
-pub(super) use record_progress::GetRecordProgress;
+pub use record_progress::GetRecordProgress;
 
 use crate::cluster::Cluster;
 use crate::groups::ConsumerGroups;
@@ -107,7 +106,7 @@ pub struct Queues {
 }
 
 impl Queues {
-    pub(super) fn new(
+    pub fn new(
         router: Arc<Router>,
         replicas: Arc<Replicas>,
         cluster: Arc<Cluster>,
@@ -248,7 +247,7 @@ impl Queues {
         })
     }
 
-    pub(super) fn memory(&self) -> [MemoryPart; 2] {
+    pub fn memory(&self) -> [MemoryPart; 2] {
         let replicated = self.replicas.all_replicated();
         let usage = replicated.values().map(|state| state.queues.memory());
         let (used, limit) = usage.fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));

@@ -38,9 +38,9 @@ pub(super) const DECOMPRESSIONS_MAX: usize = 4;
 /// A record with its place in the log.
 #[derive(Clone)]
 pub(super) struct LogRecord {
-    pub(super) offset: u64,
-    pub(super) record: EncodedRecord,
-    pub(super) batch: Arc<RecordBatch>,
+    pub offset: u64,
+    pub record: EncodedRecord,
+    pub batch: Arc<RecordBatch>,
 }
 
 impl LogRecord {
@@ -64,12 +64,12 @@ pub(super) struct LogRead<'a> {
     batches: Vec<RecordBatch>,
     memory: Vec<MemoryReservation>,
     /// The offsets of the batches. The first one may begin before `from`.
-    pub(super) offsets: Range<u64>,
+    pub offsets: Range<u64>,
 }
 
 impl<'a> LogRead<'a> {
     /// Reads about `bytes` from an offset, which must be below the last stable offset.
-    pub(super) async fn read(
+    pub async fn read(
         queues: &'a Queues,
         target: &'a Target,
         from: u64,
@@ -97,7 +97,7 @@ impl<'a> LogRead<'a> {
     }
 
     /// Returns what `select` makes of the records from the start of the read on.
-    pub(super) async fn select<T: Send + 'static>(
+    pub async fn select<T: Send + 'static>(
         self,
         select: impl Fn(u64, &RecordRef<'_>) -> Option<T> + Send + 'static,
     ) -> Result<Vec<T>, NotServed> {
@@ -148,15 +148,15 @@ impl<'a> LogRead<'a> {
 
 /// All committed records in a range of offsets.
 pub(super) struct Chunk {
-    pub(super) offsets: Range<u64>,
+    pub offsets: Range<u64>,
     records: Vec<LogRecord>,
     /// The estimated memory use.
-    pub(super) bytes: usize,
+    pub bytes: usize,
 }
 
 impl Chunk {
     /// Reads a chunk that starts at `offset`, which must be below the last stable offset.
-    pub(super) async fn read(
+    pub async fn read(
         queues: &Queues,
         target: &Target,
         offset: u64,
@@ -228,7 +228,7 @@ impl Chunk {
     }
 
     /// Returns the record at an offset of the chunk, or else the gap that starts there.
-    pub(super) fn get(&self, offset: u64) -> Result<&LogRecord, Range<u64>> {
+    pub fn get(&self, offset: u64) -> Result<&LogRecord, Range<u64>> {
         match self.records.get(self.records.partition_point(|it| it.offset < offset)) {
             Some(record) if record.offset == offset => Ok(record),
             next => Err(offset..next.map_or(self.offsets.end, |it| it.offset)),
@@ -265,7 +265,7 @@ impl Reader {
     }
 
     /// Keeps a chunk if the node's budget allows it.
-    pub(super) fn keep(&mut self, chunk: &Arc<Chunk>, budget: &Arc<Semaphore>) {
+    pub fn keep(&mut self, chunk: &Arc<Chunk>, budget: &Arc<Semaphore>) {
         self.chunks.truncate(CHUNKS_MAX - 1);
         let bytes = u32::try_from(chunk.bytes).unwrap_or(u32::MAX);
         if let Ok(permit) = Arc::clone(budget).try_acquire_many_owned(bytes) {

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 /// Requests the progress with a record from its partition's leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetRecordProgress {
+pub struct GetRecordProgress {
     queues: Vec<String>,
     offset: u64,
 }

@@ -29,7 +29,7 @@ const WARNING_PERCENT: u64 = 80;
 impl Queues {
     /// Counts the jobs of a queue in one partition that a removal takes away before their time.
     #[boxed]
-    pub(crate) async fn count_scheduled(
+    pub async fn count_scheduled(
         &self,
         queue: &str,
         at: &TopicPartition,

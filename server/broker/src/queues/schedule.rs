@@ -123,11 +123,7 @@ impl Queues {
     }
 
     /// Reads a chunk that is not for a receiver.
-    pub(super) async fn inspect(
-        &self,
-        leader: &QueueLeader,
-        offset: u64,
-    ) -> Result<Chunk, NotServed> {
+    pub async fn inspect(&self, leader: &QueueLeader, offset: u64) -> Result<Chunk, NotServed> {
         Chunk::read(self, &leader.target, offset, Instant::now() + READ_TIMEOUT).await
     }
 }

@@ -20,7 +20,7 @@ const CLEANUPS_IN_FLIGHT_MAX: usize = 16;
 
 impl Queues {
     /// Starts and stops leaders for the lifetime of the broker.
-    pub(crate) async fn sweep(self: Arc<Self>) {
+    pub async fn sweep(self: Arc<Self>) {
         loop {
             sleep(SWEEP_INTERVAL).await;
             self.stop_old_leaders();

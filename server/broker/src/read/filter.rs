@@ -201,7 +201,7 @@ impl RecordFilter {
 
     /// Returns whether a record matches, using its decoded key and value in place of their bytes.
     /// The cheapest conditions are checked first.
-    pub(super) fn matches(&self, record: &RecordRef<'_>, decoded: DecodedText<'_>) -> bool {
+    pub fn matches(&self, record: &RecordRef<'_>, decoded: DecodedText<'_>) -> bool {
         let key = decoded.key.map(str::as_bytes).or(record.key);
         let value = decoded.value.map(str::as_bytes).or(record.value);
         // A key that decodes to a string also matches without the quotes.

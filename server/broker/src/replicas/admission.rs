@@ -12,7 +12,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// The limits on concurrent fetches and on in-flight produce bytes.
 #[derive(Debug, Clone)]
-pub(crate) struct Admission {
+pub struct Admission {
     fetches: AdmissionLimit,
     produce_bytes: AdmissionLimit,
 }
@@ -25,7 +25,7 @@ struct AdmissionLimit {
 }
 
 impl Admission {
-    pub(crate) fn new(fetches_max: usize, produce_bytes_max: usize) -> Self {
+    pub fn new(fetches_max: usize, produce_bytes_max: usize) -> Self {
         Self {
             fetches: AdmissionLimit::new(fetches_max, "fetches"),
             produce_bytes: AdmissionLimit::new(produce_bytes_max, "bytes of produce requests"),
@@ -33,7 +33,7 @@ impl Admission {
     }
 
     /// Acquires a permit for one fetch.
-    pub(crate) fn fetch(&self) -> Result<OwnedSemaphorePermit, Error> {
+    pub fn fetch(&self) -> Result<OwnedSemaphorePermit, Error> {
         self.fetches.try_acquire(1)
     }
 
@@ -44,12 +44,12 @@ impl Admission {
     }
 
     /// Returns the number of fetches that are being served or are waiting for records.
-    pub(crate) fn fetches(&self) -> usize {
+    pub fn fetches(&self) -> usize {
         self.fetches.max - self.fetches.permits.available_permits()
     }
 
     /// Returns the memory used by in-flight produce batches.
-    pub(crate) fn memory(&self) -> MemoryPart {
+    pub fn memory(&self) -> MemoryPart {
         let AdmissionLimit { permits: free, max, .. } = &self.produce_bytes;
         MemoryPart::new("produce_requests", max - free.available_permits(), *max)
     }

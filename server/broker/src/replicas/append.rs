@@ -99,10 +99,10 @@ pub struct Append<'a> {
 
 /// The finished batches of a request for one partition.
 pub(crate) struct PartitionBatches {
-    pub(crate) topic: TopicName,
-    pub(crate) partition: u32,
-    pub(crate) target: Target,
-    pub(crate) batches: Vec<RecordBatch>,
+    pub topic: TopicName,
+    pub partition: u32,
+    pub target: Target,
+    pub batches: Vec<RecordBatch>,
     /// The conditions on its keys. With any, there is one batch.
     pub(crate) conditions: Vec<KeyCondition>,
 }
@@ -155,7 +155,7 @@ impl<'a> Append<'a> {
     ///
     /// If the request has an `Idempotency-Key`, records without a key go to the partition that this
     /// key hashes to, so that a retry reaches the same partition and is deduplicated.
-    pub(super) fn new(
+    pub fn new(
         replicas: &'a Replicas,
         name: TopicName,
         fixed_partition: Option<PartitionId>,

@@ -18,13 +18,13 @@ use std::time::Duration;
 
 /// Appends a batch.
 #[derive(Debug, Clone)]
-pub(crate) struct AppendBatch {
-    pub(crate) batch: RecordBatch,
+pub struct AppendBatch {
+    pub batch: RecordBatch,
     pub(crate) acks: Acks,
     /// Append only if the next record would get this offset.
     pub(crate) expected_end: Option<Offset>,
     /// The conditions on keys, which only the leader sets.
-    pub(crate) check: Option<Arc<KeyCheck>>,
+    pub check: Option<Arc<KeyCheck>>,
 }
 
 impl AppendBatch {
@@ -74,12 +74,12 @@ impl Message for AppendBatch {
 
 /// Reads batches, and waits up to `wait` for at least `bytes_min` bytes.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct FetchBatches {
-    pub(super) from: FetchFrom,
-    pub(super) bytes_max: u64,
-    pub(super) bytes_min: u64,
-    pub(super) wait: Duration,
-    pub(super) freshness: Freshness,
+pub struct FetchBatches {
+    pub from: FetchFrom,
+    pub bytes_max: u64,
+    pub bytes_min: u64,
+    pub wait: Duration,
+    pub freshness: Freshness,
 }
 
 impl Call for FetchBatches {
@@ -133,8 +133,8 @@ impl Message for Fetched {
 /// Reads batches like [`FetchBatches`] with an isolation level, and also returns the last stable
 /// offset.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct ReadBatches {
-    pub(super) fetch: FetchBatches,
+pub struct ReadBatches {
+    pub fetch: FetchBatches,
     pub(super) isolation: Isolation,
 }
 
@@ -161,7 +161,7 @@ impl Call for ReadBatches {
 
 /// Reads batches like [`ReadBatches`] from the called broker's replica, which may be a follower.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct ReadReplica(pub(super) ReadBatches);
+pub struct ReadReplica(pub ReadBatches);
 
 impl Call for ReadReplica {
     type Reply = PartitionRead;
@@ -205,24 +205,24 @@ impl Message for PartitionRead {
 
 /// Requests the offset range and the last stable offset.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct GetStableEnds {
-    pub(super) freshness: Freshness,
+pub struct GetStableEnds {
+    pub freshness: Freshness,
 }
 
 declare_call!(GetStableEnds => StableEnds, 10, Safe);
 
 /// Requests the log start offset and the high watermark.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct GetTail {
-    pub(crate) freshness: Freshness,
+pub struct GetTail {
+    pub freshness: Freshness,
 }
 
 declare_call!(GetTail => LogEnds, 4, Safe);
 
 /// Advances the log start offset.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct TrimLog {
-    pub(super) offset: u64,
+pub struct TrimLog {
+    pub offset: u64,
 }
 
 declare_call!(TrimLog => LogEnds, 5, NonIdempotent);

@@ -25,8 +25,8 @@ pub(crate) trait Appending: Call {
 
 /// Runs the wrapped call if all conditions hold.
 #[derive(Debug, Clone)]
-pub(crate) struct Conditional<C> {
-    pub(crate) call: C,
+pub struct Conditional<C> {
+    pub call: C,
     pub(crate) conditions: Vec<KeyCondition>,
 }
 

@@ -36,16 +36,16 @@ const ABORTS_IN_FLIGHT_MAX: usize = 16;
 
 /// Reads committed batches together with their commit markers.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct ReadWithMarkers(FetchBatches);
+pub struct ReadWithMarkers(FetchBatches);
 
 /// Reads like [`ReadWithMarkers`], but up to the high watermark, with open transactions and abort
 /// markers.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct ReadUndecided(FetchBatches);
+pub struct ReadUndecided(FetchBatches);
 
 /// Appends batches like [`CopyBatches`], but keeps their transactions.
 #[derive(Debug, Clone)]
-pub(crate) struct CopyTransactions(pub(crate) CopyBatches);
+pub struct CopyTransactions(pub CopyBatches);
 
 /// Ends the unfinished transactions of a copy.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]

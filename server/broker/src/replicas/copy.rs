@@ -43,7 +43,7 @@ const FILLERS_MAX: u64 = 2048;
 
 /// Appends batches of another log at their original offsets.
 #[derive(Debug, Clone)]
-pub(crate) struct CopyBatches {
+pub struct CopyBatches {
     batches: Vec<RecordBatch>,
 }
 
@@ -77,7 +77,7 @@ impl Message for CopyBatches {
 
 impl CopyBatches {
     /// Returns the total size of the batches in bytes.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.batches.iter().map(|batch| batch.bytes().len()).sum()
     }
 }

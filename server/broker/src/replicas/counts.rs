@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 /// Counts the records that a committed read from each of `starts` would return now.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct CountRecords {
+pub struct CountRecords {
     starts: Vec<u64>,
     /// Whether only the leader may respond. Any other replica may be slightly behind, but does not
     /// wake an idle group.
@@ -29,7 +29,7 @@ pub struct Counted {
 
 /// Finds the offset that is a number of records after or before another, within the readable log.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct SkipRecords {
+pub struct SkipRecords {
     from: u64,
     records: i64,
     isolation: Isolation,
@@ -54,7 +54,7 @@ impl Replicas {
     }
 
     /// Like [`Self::count_from`], for each of `starts`.
-    pub(crate) async fn count_from_each(
+    pub async fn count_from_each(
         &self,
         at: &TopicPartition,
         starts: Vec<u64>,
@@ -66,7 +66,7 @@ impl Replicas {
 
     /// Returns the number of records from each of `starts` on, according to the local replica or
     /// else any other.
-    pub(crate) async fn sample_counts(
+    pub async fn sample_counts(
         &self,
         at: &TopicPartition,
         starts: Vec<u64>,
@@ -110,7 +110,7 @@ impl Replicas {
     }
 
     /// Returns the open replicas of partitions on this node.
-    pub(crate) fn open_partitions(&self) -> Vec<Partition> {
+    pub fn open_partitions(&self) -> Vec<Partition> {
         self.router.node().groups().into_iter().filter_map(|it| self.partition_of(it)).collect()
     }
 }

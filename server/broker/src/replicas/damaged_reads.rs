@@ -25,7 +25,7 @@ const PEER_BYTES_MAX: u64 = 256 << 10;
 
 /// Reads committed batches from a follower, for a leader whose own copy is damaged.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct ReadForLeader {
+pub struct ReadForLeader {
     offsets: Range<u64>,
     bytes_max: u64,
     isolation: Isolation,

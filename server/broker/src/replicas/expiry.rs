@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 /// Requests the offset below which these limits would remove all records within `horizon`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetExpiryEnd {
+pub struct GetExpiryEnd {
     ms: Option<u64>,
     bytes: Option<u64>,
     horizon: Duration,
@@ -30,7 +30,7 @@ plain_messages!(GetExpiryEnd, ExpiryEnd);
 impl Replicas {
     /// Returns the offset below which `retention` would remove all records within `horizon`.
     #[boxed]
-    pub(crate) async fn expiry_end(
+    pub async fn expiry_end(
         &self,
         at: &TopicPartition,
         retention: Retention,

@@ -27,7 +27,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Requests the groups in which a leader considers `follower` in sync.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct ConfirmFollower {
+pub struct ConfirmFollower {
     follower: NodeId,
     /// The follower's term in each group.
     terms: BTreeMap<GroupId, u64>,

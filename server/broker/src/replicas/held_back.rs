@@ -19,9 +19,9 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Requests the partitions that a broker leads and that open transactions hold back.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetHeldBack(Vec<GroupId>);
+pub struct GetHeldBack(Vec<GroupId>);
 
-plain_messages!(GetHeldBack, Vec<HeldPartition>);
+plain_messages!(GetHeldBack);
 
 declare_call!(GetHeldBack => Vec<HeldPartition>, 124, Safe);
 

@@ -15,13 +15,13 @@ use tokio::time::Instant;
 
 /// Requests a partition's leader epochs and offsets from its leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetHistory;
+pub struct GetHistory;
 
 declare_call!(GetHistory => PartitionHistory, 8, Safe);
 
 /// Requests a partition's leader epochs, offsets and transactions from its leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetTransactionHistory {
+pub struct GetTransactionHistory {
     lists_open: bool,
 }
 

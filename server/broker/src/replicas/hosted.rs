@@ -33,7 +33,7 @@ pub(crate) struct HostedReplicas {
 
 impl HostedReplicas {
     /// Loads the replicas that are on disk at startup. All begin as closed.
-    pub(super) fn on_disk(router: Arc<Router>, store: Store) -> io::Result<Self> {
+    pub fn on_disk(router: Arc<Router>, store: Store) -> io::Result<Self> {
         let groups = store.groups()?.into_iter().filter(|group| *group != METADATA_GROUP);
         let states = groups.map(|group| (group, LocalReplicaState::Closed)).collect();
         Ok(Self {
@@ -47,14 +47,14 @@ impl HostedReplicas {
     }
 
     /// Returns the state of each replica, for reconciliation with the metadata.
-    pub(crate) fn holdings(&self) -> LocalReplicas {
+    pub fn holdings(&self) -> LocalReplicas {
         let held = self.states.borrow().clone();
         LocalReplicas { held, arrivals: self.arrivals.lock().clone() }
     }
 
     /// Persists that a move places a replica on this node. Must be called before the replica has
     /// any files.
-    pub(crate) fn record_arrival(&self, spec: &GroupSpec, revision: u64) -> io::Result<()> {
+    pub fn record_arrival(&self, spec: &GroupSpec, revision: u64) -> io::Result<()> {
         let group = spec.id;
         let incarnation = spec.incarnation;
         let arrivals = &self.arrivals;
@@ -69,7 +69,7 @@ impl HostedReplicas {
     }
 
     /// Records the state of a replica, or its removal if `held` is `None`.
-    pub(crate) fn set_state(&self, group: GroupId, held: Option<LocalReplicaState>) {
+    pub fn set_state(&self, group: GroupId, held: Option<LocalReplicaState>) {
         self.states.send_modify(|all| {
             match held {
                 Some(held) => all.insert(group, held),
@@ -79,18 +79,18 @@ impl HostedReplicas {
     }
 
     /// Records that the replicas were reconciled with metadata `revision`, as far as possible.
-    pub(crate) fn mark_reconciled(&self, revision: u64) {
+    pub fn mark_reconciled(&self, revision: u64) {
         self.revision.send_replace(revision);
     }
 
     /// Waits until replicas are scheduled to be reopened.
-    pub(crate) async fn await_reopen_request(&self) {
+    pub async fn await_reopen_request(&self) {
         self.reopening.notified().await;
     }
 
     /// Describes how many of this node's replicas are open, or returns `None` if reconciliation has
     /// caught up with `image`.
-    pub(crate) fn reconciliation_backlog(&self, image: &Image) -> Option<String> {
+    pub fn reconciliation_backlog(&self, image: &Image) -> Option<String> {
         if *self.revision.borrow() >= image.revision() {
             return None;
         }
@@ -103,7 +103,7 @@ impl HostedReplicas {
 
     /// Waits until the local metadata reaches `revision` and each of `groups` matches it: open with
     /// a known leader if it has a replica on this node, and removed otherwise.
-    pub(crate) async fn await_reconciled(
+    pub async fn await_reconciled(
         &self,
         revision: u64,
         groups: &[GroupId],
@@ -162,7 +162,7 @@ impl HostedReplicas {
 
 impl Replicas {
     /// Opens a partition's replica.
-    pub(crate) async fn open(&self, spec: GroupSpec) -> io::Result<()> {
+    pub async fn open(&self, spec: GroupSpec) -> io::Result<()> {
         let group = spec.id;
         // Reuse the state while the group is open, because a node that already has the group
         // discards the new state machine.
@@ -186,7 +186,7 @@ impl Replicas {
     }
 
     /// Closes a replica that is about to be reopened, and keeps its files.
-    pub(crate) async fn close(&self, group: GroupId) {
+    pub async fn close(&self, group: GroupId) {
         self.router.node().close(group).await;
         // The reopened replica's state machine must start empty.
         self.all_replicated().remove(&group);
@@ -194,7 +194,7 @@ impl Replicas {
     }
 
     /// Removes a replica and its files.
-    pub(crate) async fn remove(&self, group: GroupId) -> io::Result<()> {
+    pub async fn remove(&self, group: GroupId) -> io::Result<()> {
         self.router.node().remove(group).await?;
         self.remove_key_index(group).await?;
         self.all_replicated().remove(&group);
@@ -206,7 +206,7 @@ impl Replicas {
     }
 
     /// Removes the index of keys of a replica, if it has one.
-    pub(crate) async fn remove_key_index(&self, group: GroupId) -> io::Result<()> {
+    pub async fn remove_key_index(&self, group: GroupId) -> io::Result<()> {
         if !self.key_indexes.has(group) {
             return Ok(());
         }
@@ -218,7 +218,7 @@ impl Replicas {
     }
 
     /// Schedules stopped replicas to be reopened.
-    pub(super) fn reopen(&self, stopped: &[GroupId]) {
+    pub fn reopen(&self, stopped: &[GroupId]) {
         for group in stopped {
             // The reopened replica's state machine must start empty.
             self.all_replicated().remove(group);
@@ -230,7 +230,7 @@ impl Replicas {
     }
 
     /// Schedules a replica that is not running to be reopened, unless it is being opened or gone.
-    pub(crate) fn reopen_repaired(&self, group: GroupId) {
+    pub fn reopen_repaired(&self, group: GroupId) {
         let state = self.hosted.states.borrow().get(&group).copied();
         if matches!(state, Some(LocalReplicaState::Open(_) | LocalReplicaState::Broken)) {
             self.reopen(&[group]);

@@ -40,7 +40,7 @@ pub(crate) enum Confirmation {
 
 /// What the result of a query is used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Purpose {
+pub enum Purpose {
     Read,
     /// The result chooses the partition for a write; see [`PartitionKeys::locate`].
     Write,
@@ -51,13 +51,13 @@ pub(crate) enum Purpose {
 
 /// Runs a query in the called partition, and in those others that its leader leads too.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct QueryKey {
-    pub(crate) query: KeyQuery,
-    pub(crate) purpose: Purpose,
+pub struct QueryKey {
+    pub query: KeyQuery,
+    pub purpose: Purpose,
     pub(crate) confirmation: Confirmation,
-    pub(crate) others: Vec<(GroupId, Confirmation)>,
+    pub others: Vec<(GroupId, Confirmation)>,
     /// The groups on which the broker reports.
-    pub(crate) reported: Vec<GroupId>,
+    pub reported: Vec<GroupId>,
 }
 
 /// A page, with the claim on which it depends.
@@ -67,8 +67,8 @@ type ClaimedPage = (KeyPage, Option<LeaderClaim>);
 pub(crate) struct KeyPages {
     /// The result for the called partition and then for each other one, unless another broker
     /// leads it.
-    pub(crate) pages: Vec<Option<Result<ClaimedPage, Error>>>,
-    pub(crate) reports: Reports,
+    pub pages: Vec<Option<Result<ClaimedPage, Error>>>,
+    pub reports: Reports,
 }
 
 plain_messages!(QueryKey);

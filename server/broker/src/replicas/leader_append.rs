@@ -50,7 +50,7 @@ pub struct StartedAppend {
     bytes: usize,
     append_time_ms: Option<i64>,
     /// The batch's share of the limit on produce requests in flight.
-    pub(super) permit: Option<OwnedSemaphorePermit>,
+    pub permit: Option<OwnedSemaphorePermit>,
 }
 
 impl StartedAppend {

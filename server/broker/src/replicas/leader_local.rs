@@ -266,13 +266,13 @@ impl Replicas {
         self.store.space()
     }
 
-    pub(super) fn replica(&self, partition: &LocalPartition) -> Option<Partition> {
+    pub fn replica(&self, partition: &LocalPartition) -> Option<Partition> {
         self.local_replica(partition.target.group)
     }
 }
 
 impl LocalPartition {
-    pub(crate) fn target(&self) -> &Target {
+    pub fn target(&self) -> &Target {
         &self.target
     }
 

@@ -36,7 +36,7 @@ const BULK_CALLS_MAX: usize = 64;
 
 /// Appends a batch with one dead letter.
 #[derive(Debug, Clone)]
-pub(crate) struct AppendLetter(pub(crate) AppendBatch);
+pub struct AppendLetter(pub AppendBatch);
 
 impl Call for AppendLetter {
     type Reply = Produced;
@@ -62,7 +62,7 @@ impl Message for AppendLetter {
 /// One step, the claim or the append, for many dead letters in one partition. After an error, the
 /// step may have taken effect for any of the letters.
 #[derive(Debug, Clone)]
-pub(crate) enum BulkLetters {
+pub enum BulkLetters {
     /// Reserves their keys, of which the partition is the home.
     Claim(Vec<ClaimIdempotencyKey>),
     /// Appends their batches. None enters the log before all earlier ones.
@@ -71,7 +71,7 @@ pub(crate) enum BulkLetters {
 
 impl BulkLetters {
     /// Returns the size of the batches.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         match self {
             Self::Claim(_) => 0,
             Self::Append(batches) => batches.iter().map(|batch| batch.bytes().len()).sum(),
@@ -138,7 +138,7 @@ pub(crate) struct Letters {
 }
 
 impl Letters {
-    pub(crate) fn new(router: Arc<Router>, replicas: Arc<Replicas>) -> Self {
+    pub fn new(router: Arc<Router>, replicas: Arc<Replicas>) -> Self {
         Self { router, replicas }
     }
 

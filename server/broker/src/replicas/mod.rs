@@ -65,37 +65,41 @@ mod sticky_partitioner;
 mod traffic;
 mod transactions;
 
-pub(super) use admission::Admission;
+pub use admission::Admission;
 pub(super) use append::PartitionBatches;
 pub use append::{Append, AppendOptions, AppendResult, NewRecord, RecordResult};
-pub(super) use calls::{
+pub use calls::{
     AppendBatch, FetchBatches, GetStableEnds, GetTail, ReadBatches, ReadReplica, TrimLog,
 };
-pub(super) use conditional::{Appending, Conditional};
-pub use copied_transactions::EndCopied;
-pub(super) use copied_transactions::{CopyTransactions, ReadUndecided, ReadWithMarkers};
-pub(super) use copy::CopyBatches;
-pub(super) use counts::{CountRecords, Counted, SkipRecords};
-pub(super) use damaged_reads::ReadForLeader;
-pub(super) use expiry::{GetExpiryEnd, removals_of};
-pub(super) use follower_leases::ConfirmFollower;
-pub(super) use held_back::GetHeldBack;
-pub(super) use history::{GetHistory, GetTransactionHistory};
+pub(super) use conditional::Appending;
+pub use conditional::Conditional;
+pub use copied_transactions::{CopyTransactions, EndCopied, ReadUndecided, ReadWithMarkers};
+pub use copy::CopyBatches;
+pub(super) use counts::Counted;
+pub use counts::{CountRecords, SkipRecords};
+pub use damaged_reads::ReadForLeader;
+pub use expiry::GetExpiryEnd;
+pub(super) use expiry::removals_of;
+pub use follower_leases::ConfirmFollower;
+pub use held_back::GetHeldBack;
+pub use history::{GetHistory, GetTransactionHistory};
 pub use idempotence::Idempotence;
-pub use idempotency_keys::IdempotentRequest;
-pub(super) use idempotency_keys::{AppendIdempotent, ClaimIdempotencyKey, FindIdempotencyKey};
-pub(super) use key_queries::{
-    Confirmation, KEY_WAIT_MAX, Purpose, QueryKey, page_of, undecided_key,
+pub use idempotency_keys::{
+    AppendIdempotent, ClaimIdempotencyKey, FindIdempotencyKey, IdempotentRequest,
 };
+pub(super) use key_queries::{Confirmation, KEY_WAIT_MAX, page_of, undecided_key};
+pub use key_queries::{Purpose, QueryKey};
 pub use leader_append::{LocalAppendResult, StartedAppend};
 pub use leader_local::{LocalPartition, LocalProduce, LocalRead, ReadLimits};
-pub(super) use letters::{AppendLetter, BulkLetters, Letters};
+pub(super) use letters::Letters;
+pub use letters::{AppendLetter, BulkLetters};
 pub use local_fetch::{Backlog, LocalFetched};
-pub(super) use oldest::{FindOldest, OLDEST_STARTS_MAX, TimedRecord};
-pub(super) use quiet::{AwaitReadable, SharedFetch};
+pub use oldest::{FindOldest, OLDEST_STARTS_MAX, TimedRecord};
+pub use quiet::AwaitReadable;
+pub(super) use quiet::SharedFetch;
 pub use request::{Durability, Fetch, Fetched, Produce, Produced, ReadSource};
 pub(super) use schema_log::SchemaFollower;
-pub(super) use traffic::TopicTraffic;
+pub use traffic::TopicTraffic;
 
 use crate::copies::Copies;
 use crate::disks::Disks;
@@ -159,7 +163,7 @@ pub struct Replicas {
 
 impl Replicas {
     /// Creates the component with the replicas that are on disk.
-    pub(super) fn new(
+    pub fn new(
         router: Arc<Router>,
         store: Store,
         admission: Admission,
@@ -192,7 +196,7 @@ impl Replicas {
     }
 
     /// Returns which replicas are open on this node.
-    pub(crate) fn hosted(&self) -> &HostedReplicas {
+    pub fn hosted(&self) -> &HostedReplicas {
         &self.hosted
     }
 
@@ -251,7 +255,7 @@ impl Replicas {
     }
 
     /// Returns this node's access to the location of tiered storage.
-    pub(crate) fn remote_tier(&self) -> &Arc<RemoteTier> {
+    pub fn remote_tier(&self) -> &Arc<RemoteTier> {
         &self.remote_tier
     }
 
@@ -401,42 +405,42 @@ impl Replicas {
     }
 
     /// Returns the replicated state of a partition, if its replica is open on this node.
-    pub(super) fn replicated(&self, group: GroupId) -> Option<Arc<PartitionState>> {
+    pub fn replicated(&self, group: GroupId) -> Option<Arc<PartitionState>> {
         self.all_replicated().get(&group).cloned()
     }
 
     /// Locks and returns the replicated state of all open partitions.
-    pub(super) fn all_replicated(&self) -> MutexGuard<'_, BTreeMap<GroupId, Arc<PartitionState>>> {
+    pub fn all_replicated(&self) -> MutexGuard<'_, BTreeMap<GroupId, Arc<PartitionState>>> {
         self.replicated.lock()
     }
 
     /// Returns each topic's produced and fetched totals on this node since it started.
-    pub(super) fn traffic(&self) -> HashMap<Uuid, TopicTraffic> {
+    pub fn traffic(&self) -> HashMap<Uuid, TopicTraffic> {
         self.traffic.read(&self.router.image())
     }
 
     /// Returns this node's wall clock in milliseconds since the Unix epoch.
-    pub(super) fn now_ms(&self) -> i64 {
+    pub fn now_ms(&self) -> i64 {
         self.store.clock().now_ms()
     }
 
     /// Returns the sessions of mirrors and restores.
-    pub(super) fn copies(&self) -> &Copies {
+    pub fn copies(&self) -> &Copies {
         &self.copies
     }
 
     /// Returns this node's log store.
-    pub(super) fn store(&self) -> &Store {
+    pub fn store(&self) -> &Store {
         &self.store
     }
 
     /// Returns the limits on concurrent work.
-    pub(super) fn admission(&self) -> &Admission {
+    pub fn admission(&self) -> &Admission {
         &self.admission
     }
 
     /// Returns the memory used by in-flight produce batches.
-    pub(super) fn memory(&self) -> MemoryPart {
+    pub fn memory(&self) -> MemoryPart {
         self.admission.memory()
     }
 }

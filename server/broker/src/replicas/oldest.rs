@@ -9,29 +9,29 @@ use server_core::partition::Partition;
 use tokio::time::{Instant, timeout_at};
 
 /// The maximum number of offsets in one call.
-pub(crate) const OLDEST_STARTS_MAX: usize = 16;
+pub const OLDEST_STARTS_MAX: usize = 16;
 
 /// A record, and the time from which its age is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct TimedRecord {
-    pub(crate) offset: u64,
-    pub(crate) time_ms: i64,
+pub struct TimedRecord {
+    pub offset: u64,
+    pub time_ms: i64,
 }
 
 /// Requests the first record from each offset on. An offset comes with the previous result, which
 /// saves reading that record again.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct FindOldest(Vec<(u64, Option<TimedRecord>)>);
+pub struct FindOldest(Vec<(u64, Option<TimedRecord>)>);
 
 declare_call!(FindOldest => Vec<Option<TimedRecord>>, 212, Safe);
 
-plain_messages!(FindOldest, Vec<Option<TimedRecord>>);
+plain_messages!(FindOldest);
 
 impl Replicas {
     /// Returns the first record from each of `starts` on, according to the local replica or else
     /// the leader. A follower learns of a commit late, so it may lack a record that counts as lag.
     /// The result is empty if no replica responds.
-    pub(crate) async fn find_oldest(
+    pub async fn find_oldest(
         &self,
         at: &TopicPartition,
         starts: Vec<(u64, Option<TimedRecord>)>,

@@ -23,7 +23,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Waits until one of the partitions is not quiet at its offset.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct AwaitReadable {
+pub struct AwaitReadable {
     positions: Vec<(GroupId, u64)>,
     isolation: Isolation,
     wait: Duration,
@@ -56,7 +56,7 @@ impl Call for AwaitReadable {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SharedFetch {
     /// Its index among the fetches of the request.
-    pub(crate) index: usize,
+    pub index: usize,
     group: GroupId,
     offset: u64,
 }

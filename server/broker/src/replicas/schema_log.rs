@@ -70,7 +70,7 @@ struct Replay {
 /// What a writer must know about the log behind a catalog.
 #[derive(Default)]
 pub(crate) struct SchemaLogState {
-    pub(crate) end: u64,
+    pub end: u64,
     /// The number of offsets that have no record.
     pub(crate) lost_offsets: u64,
     /// The rollbacks for which ids were skipped.
@@ -159,11 +159,7 @@ impl Replicas {
 
     /// Makes every node replay the registry again, if `group` is its log. A catalog that kept
     /// discarded schemas would hand out their ids, and acknowledge their import without a record.
-    pub(crate) async fn reload_schemas(
-        &self,
-        group: GroupId,
-        deadline: Instant,
-    ) -> Result<(), Error> {
+    pub async fn reload_schemas(&self, group: GroupId, deadline: Instant) -> Result<(), Error> {
         let image = self.router.image();
         let Some((_, _, topic, placement)) = image.group(group) else { return Ok(()) };
         // Do not append the gap to a mirror, because its source assigns its offsets.
@@ -182,12 +178,12 @@ impl Replicas {
 
 /// The task that reads the topic.
 pub(crate) struct SchemaFollower {
-    pub(crate) replicas: Arc<Replicas>,
+    pub replicas: Arc<Replicas>,
 }
 
 impl SchemaFollower {
     /// Keeps the catalog up to date. Runs for the lifetime of the broker.
-    pub(crate) async fn run(self) {
+    pub async fn run(self) {
         let mut images = self.replicas.router.images();
         // A topic with the registry's name may hold anything, so read it only if it is marked as
         // the registry or a request needs the catalog.

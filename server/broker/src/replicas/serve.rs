@@ -192,7 +192,7 @@ impl Replicas {
     }
 
     /// Returns the local replica of a partition, and its topic.
-    pub(crate) fn partition(&self, target: &Target) -> Result<(Partition, Arc<Topic>), NotServed> {
+    pub fn partition(&self, target: &Target) -> Result<(Partition, Arc<Topic>), NotServed> {
         let image = self.router.image();
         let Some((_, _, topic, placement)) = image.group(target.group) else {
             return Err(if image.is_deleted(target.group) {
@@ -219,7 +219,7 @@ impl Replicas {
     }
 
     /// Returns the partition interface of a group's local replica, if it is open.
-    pub(crate) fn local_replica(&self, group: GroupId) -> Option<Partition> {
+    pub fn local_replica(&self, group: GroupId) -> Option<Partition> {
         self.partition_of(self.router.node().group(group)?)
     }
 

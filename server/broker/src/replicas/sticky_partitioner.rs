@@ -30,7 +30,7 @@ struct LatestRoundRobinSlot {
 /// The round-robin slot assigned to a request.
 #[derive(Debug)]
 pub(super) struct RoundRobinSlot {
-    pub(super) number: u32,
+    pub number: u32,
     bytes: Weak<AtomicUsize>,
     /// Keeps the slot open, if this request started it.
     _open: Option<Arc<AtomicUsize>>,
@@ -39,7 +39,7 @@ pub(super) struct RoundRobinSlot {
 impl RoundRobinSlots {
     /// Returns the slot for a request to `topic`. Entries of deleted topics are dropped once they
     /// outnumber the existing topics.
-    pub(super) fn acquire(&self, topic: Uuid, image: &Image) -> RoundRobinSlot {
+    pub fn acquire(&self, topic: Uuid, image: &Image) -> RoundRobinSlot {
         let mut slots = self.0.lock();
         if slots.len() > 2 * image.topic_count() {
             let ids: Vec<Uuid> = image.topics().map(|(_, topic)| topic.id).collect();

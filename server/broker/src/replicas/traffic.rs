@@ -33,11 +33,11 @@ struct RecordByteCounts {
 
 /// A snapshot of a topic's counters since the node started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct TopicTraffic {
+pub struct TopicTraffic {
     /// Records that were appended, and their bytes.
-    pub(crate) produced: (u64, u64),
+    pub produced: (u64, u64),
     /// Records that were sent, and their stored bytes.
-    pub(crate) fetched: (u64, u64),
+    pub fetched: (u64, u64),
 }
 
 impl RecordByteCounts {
@@ -89,7 +89,7 @@ impl Traffic {
     }
 
     /// Returns the counters of all existing topics, and drops those of deleted ones.
-    pub(super) fn read(&self, image: &Image) -> HashMap<Uuid, TopicTraffic> {
+    pub fn read(&self, image: &Image) -> HashMap<Uuid, TopicTraffic> {
         let mut topics = self.topics.lock();
         topics.retain(|topic, _| image.topic_of(*topic).is_some());
         let read = |counts: &TopicCounters| TopicTraffic {

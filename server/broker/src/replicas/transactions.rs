@@ -11,11 +11,11 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 /// A partition that this node leads and that has open transactions.
-pub(crate) struct OpenTransactions {
-    pub(crate) group: GroupId,
-    pub(crate) open: Vec<OpenTransaction>,
+pub struct OpenTransactions {
+    pub group: GroupId,
+    pub open: Vec<OpenTransaction>,
     /// The number of offsets between the last stable offset and the high watermark.
-    pub(crate) unstable_offsets: u64,
+    pub unstable_offsets: u64,
 }
 
 impl Replicas {
@@ -47,7 +47,7 @@ impl Replicas {
     }
 
     /// Returns the partitions that this node leads and that have open transactions.
-    pub(crate) fn open_transactions(&self) -> Vec<OpenTransactions> {
+    pub fn open_transactions(&self) -> Vec<OpenTransactions> {
         let led =
             self.open_replicas().filter(|(group, _)| matches!(group.role(), Role::Leading { .. }));
         let describe = |(group, state): (Group, Arc<PartitionState>)| {

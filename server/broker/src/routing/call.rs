@@ -32,7 +32,7 @@ const LENGTH_BYTES: usize = 4;
 const PERMITTED_VERSION: u8 = 2;
 
 /// A request that one broker serves for another.
-pub(crate) trait Call: Message + Clone + Sync + 'static {
+pub trait Call: Message + Clone + Sync + 'static {
     /// The type of the reply.
     type Reply: Message;
     /// The number that identifies the call on the wire.
@@ -97,7 +97,7 @@ pub(crate) trait Call: Message + Clone + Sync + 'static {
 
 /// Whether a call is safe to retry after a lost response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RetrySafety {
+pub enum RetrySafety {
     /// A retry would apply the call twice. It is never retried, and its outcome is unknown.
     NonIdempotent,
     /// The call is idempotent, so it is retried. If no attempt gets a response, its outcome is
@@ -109,7 +109,7 @@ pub(crate) enum RetrySafety {
 
 /// The protection of a call against an attempt that arrives after its retry.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Lateness<R> {
+pub enum Lateness<R> {
     /// The call is never retried, changes nothing, or names the state that it applies to.
     Harmless,
     /// Each attempt ends before the next begins. Several may take effect.
@@ -137,7 +137,7 @@ pub enum NotServed {
 
 impl NotServed {
     /// Returns the error for a call that had no effect because no leader is known.
-    pub(crate) const fn no_leader() -> Self {
+    pub const fn no_leader() -> Self {
         Self::NotLeader { leader: None, address: None }
     }
 }
@@ -149,7 +149,7 @@ impl From<Error> for NotServed {
 }
 
 /// A request or a reply: a control part, followed by raw record batches.
-pub(crate) trait Message: Sized + Send {
+pub trait Message: Sized + Send {
     /// The control part.
     type Control: Serialize + DeserializeOwned;
 
@@ -161,24 +161,34 @@ pub(crate) trait Message: Sized + Send {
 }
 
 /// Implements `Message` for types that consist only of a control part.
+#[macro_export]
 macro_rules! plain_messages {
+    (<$parameter:ident> $message:ty) => {
+        impl<$parameter: Serialize + DeserializeOwned + Send> Message for $message {
+            $crate::plain_messages!(@items);
+        }
+    };
+    (@items) => {
+        type Control = Self;
+
+        fn into_parts(self) -> (Self, Vec<protocol::batch::RecordBatch>) {
+            (self, Vec::new())
+        }
+
+        fn from_parts(control: Self, batches: bytes::Bytes) -> std::io::Result<Self> {
+            $crate::routing::reject_trailing_bytes(&batches).map(|()| control)
+        }
+    };
     ($($message:ty),* $(,)?) => { $(
         impl $crate::routing::Message for $message {
-            type Control = Self;
-
-            fn into_parts(self) -> (Self, Vec<protocol::batch::RecordBatch>) {
-                (self, Vec::new())
-            }
-
-            fn from_parts(control: Self, batches: bytes::Bytes) -> std::io::Result<Self> {
-                $crate::routing::reject_trailing_bytes(&batches).map(|()| control)
-            }
+            $crate::plain_messages!(@items);
         }
     )* };
 }
-pub(crate) use plain_messages;
+pub use plain_messages;
 
 /// Implements [`Call`] from its reply, its kind, its [`RetrySafety`].
+#[macro_export]
 macro_rules! declare_call {
     ($call:ty => $reply:ty, $kind:literal, $safety:ident) => {
         impl $crate::routing::Call for $call {
@@ -191,12 +201,14 @@ macro_rules! declare_call {
         }
     };
 }
-pub(crate) use declare_call;
+pub use declare_call;
 
 plain_messages!((), bool);
+plain_messages!(<T> Vec<T>);
+plain_messages!(<T> Option<T>);
 
 /// Rejects trailing bytes after a message that has no record batches.
-pub(crate) fn reject_trailing_bytes(rest: &Bytes) -> io::Result<()> {
+pub fn reject_trailing_bytes(rest: &Bytes) -> io::Result<()> {
     if rest.is_empty() { Ok(()) } else { Err(invalid(format!("{} bytes too many", rest.len()))) }
 }
 
@@ -206,11 +218,11 @@ pub(crate) struct CallContext {
     /// How long the caller waits for the reply.
     pub(crate) budget: Duration,
     /// The trace ID, if the request is being traced.
-    pub(crate) trace: Option<u128>,
+    pub trace: Option<u128>,
 }
 
 /// Encodes a request as a list of buffers.
-pub(super) fn encode_request<C: Call>(
+pub fn encode_request<C: Call>(
     call: C,
     context: CallContext,
     permit: Option<Permit>,
@@ -358,14 +370,14 @@ fn invalid(message: String) -> io::Error {
 
 /// Decodes a request and encodes it again, for the fuzzer.
 #[cfg(fuzzing)]
-pub(crate) fn reencode_request<C: Call>(body: Bytes) -> io::Result<Vec<u8>> {
+pub fn reencode_request<C: Call>(body: Bytes) -> io::Result<Vec<u8>> {
     let (call, context, permit) = decode_request::<C>(body)?;
     Ok(encode_request(call, context, permit).concat())
 }
 
 /// Decodes a reply and encodes it again, for the fuzzer.
 #[cfg(fuzzing)]
-pub(crate) fn reencode_reply<C: Call>(body: Bytes) -> io::Result<Vec<u8>> {
+pub fn reencode_reply<C: Call>(body: Bytes) -> io::Result<Vec<u8>> {
     let reply = decode_reply::<C::Reply>(split_stages(body)?.1)?;
     let buffers = reply.map_or_else(|error| encode_not_served(&error), encode_reply);
     Ok([&[0; LENGTH_BYTES][..], &buffers.concat()].concat())

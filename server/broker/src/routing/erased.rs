@@ -17,13 +17,13 @@ use tokio::time::Instant;
 /// The routing properties of one call, as the methods of [`Call`] return them.
 #[derive(Clone, Copy)]
 pub(super) struct Properties {
-    pub(super) kind: u8,
-    pub(super) safety: RetrySafety,
-    pub(super) lateness: Lateness<()>,
-    pub(super) wait: Duration,
-    pub(super) is_cancellable: bool,
+    pub kind: u8,
+    pub safety: RetrySafety,
+    pub lateness: Lateness<()>,
+    pub wait: Duration,
+    pub is_cancellable: bool,
     pub(super) is_relayable: bool,
-    pub(super) is_served_below_floor: bool,
+    pub is_served_below_floor: bool,
 }
 
 /// A call that can be sent to another broker.
@@ -64,9 +64,9 @@ impl<C: Call> AnyCall for C {
 
 /// A call on its way to a leader, with the component that serves it if this node leads.
 pub(super) struct Routed<'a, C: Call, S> {
-    pub(super) local: &'a S,
-    pub(super) call: C,
-    pub(super) reply: Option<C::Reply>,
+    pub local: &'a S,
+    pub call: C,
+    pub reply: Option<C::Reply>,
 }
 
 impl<C: Call, S> Routed<'_, C, S> {

@@ -38,7 +38,7 @@ pub type Leaders = BTreeMap<GroupId, (NodeId, u64)>;
 
 /// Requests the leaders of groups from a broker that has replicas of them.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetLeaders {
+pub struct GetLeaders {
     groups: Vec<GroupId>,
 }
 
@@ -102,7 +102,7 @@ fn has_expired(last_lookup: Instant, now: Instant) -> bool {
 impl Router {
     /// Returns the known leaders of groups and their terms. Waits briefly for elections in
     /// progress.
-    pub(crate) async fn leaders(
+    pub async fn leaders(
         &self,
         placements: &[&Placement],
         requirement: LeaderRequirement,

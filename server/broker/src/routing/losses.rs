@@ -7,7 +7,7 @@ use server_core::loss::LostPart;
 
 impl Router {
     /// Replaces the parts of a local replica of which no copy is left.
-    pub(crate) fn set_lost(&self, group: GroupId, parts: Vec<LostPart>) {
+    pub fn set_lost(&self, group: GroupId, parts: Vec<LostPart>) {
         if parts.is_empty() {
             self.lost.lock().remove(&group);
         } else {
@@ -15,7 +15,7 @@ impl Router {
         }
     }
 
-    pub(crate) fn lost(&self, group: GroupId) -> Vec<LostPart> {
+    pub fn lost(&self, group: GroupId) -> Vec<LostPart> {
         self.lost.lock().get(&group).cloned().unwrap_or_default()
     }
 
@@ -41,11 +41,7 @@ impl Router {
     }
 
     /// Returns the loss at an offset, or else the first one, and names the command that accepts it.
-    pub(crate) fn find_loss(
-        &self,
-        group: GroupId,
-        offset: Option<u64>,
-    ) -> Option<(LostPart, String)> {
+    pub fn find_loss(&self, group: GroupId, offset: Option<u64>) -> Option<(LostPart, String)> {
         let parts = self.lost(group);
         let part = match offset {
             // Entries without records precede the records at the same offset.

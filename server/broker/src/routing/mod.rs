@@ -39,22 +39,23 @@ mod relay;
 mod revision;
 mod survey;
 
-pub use call::NotServed;
-pub(crate) use call::{
-    Call, Lateness, Message, RetrySafety, declare_call, decode_request, encode_not_served,
-    encode_reply, plain_messages, reject_trailing_bytes, undecodable, with_stages,
+pub use call::{
+    Call, Lateness, Message, NotServed, RetrySafety, declare_call, plain_messages,
+    reject_trailing_bytes,
 };
+pub(crate) use call::{decode_request, encode_not_served, encode_reply, undecodable, with_stages};
 #[cfg(fuzzing)]
-pub(crate) use call::{reencode_reply, reencode_request};
-pub(crate) use leaders::GetLeaders;
-pub use leaders::{LeaderRequirement, Leaders};
-pub(crate) use outcomes::{outcome_unknown, stopped_error};
-pub(crate) use peers::Peers;
+pub use call::{reencode_reply, reencode_request};
+pub use leaders::{GetLeaders, LeaderRequirement, Leaders};
+pub use outcomes::outcome_unknown;
+pub(crate) use outcomes::stopped_error;
+pub use peers::Peers;
 pub(crate) use permits::Permit;
-pub(crate) use permitted::GetPermit;
+pub use permitted::GetPermit;
 pub(crate) use relay::RELAY_KIND;
-pub(crate) use revision::{ConfirmRevision, ConfirmedImage, GET_REVISION_KIND, METADATA_TIMEOUT};
-pub(crate) use survey::{Reports, Survey, has_majority};
+pub(crate) use revision::GET_REVISION_KIND;
+pub use revision::{ConfirmRevision, ConfirmedImage, METADATA_TIMEOUT};
+pub use survey::{Reports, Survey, has_majority};
 
 use bytes::Bytes;
 use call::CallContext;
@@ -101,7 +102,7 @@ const LONG_POLLS_MAX: usize = 512;
 const LOCAL_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A component that serves calls from this node's local state.
-pub(crate) trait Serve<C: Call>: Sync {
+pub trait Serve<C: Call>: Sync {
     /// Serves a call for the group of `target`, or reports that another broker must serve it.
     fn serve(
         &self,
@@ -113,13 +114,13 @@ pub(crate) trait Serve<C: Call>: Sync {
 
 /// The Raft group to which a call is addressed.
 #[derive(Debug, Clone)]
-pub(crate) struct Target {
+pub struct Target {
     /// The Raft group whose leader is called.
-    pub(crate) group: GroupId,
+    pub group: GroupId,
     /// The group's name in messages, such as `orders-3`.
-    pub(crate) name: String,
+    pub name: String,
     /// The brokers that may be the leader.
-    pub(crate) candidates: Vec<NodeId>,
+    pub candidates: Vec<NodeId>,
 }
 
 /// The way of one attempt.
@@ -139,7 +140,7 @@ type AttemptResult = Result<Result<(), Error>, Retry>;
 
 /// Finds the leaders of Raft groups and sends calls to them.
 #[derive(ThreadSafe)]
-pub(crate) struct Router {
+pub struct Router {
     node: Node,
     images: watch::Receiver<Arc<Image>>,
     peers: Arc<Peers>,
@@ -153,18 +154,18 @@ pub(crate) struct Router {
 
 impl Target {
     /// Returns the target for the metadata group, whose leader is one of `candidates`.
-    pub(crate) fn metadata(candidates: Vec<NodeId>) -> Self {
+    pub fn metadata(candidates: Vec<NodeId>) -> Self {
         Self { group: METADATA_GROUP, name: "the metadata".to_owned(), candidates }
     }
 
     /// Returns the target for a group with the given placement.
-    pub(crate) fn from_placement(name: String, placement: &Placement) -> Self {
+    pub fn from_placement(name: String, placement: &Placement) -> Self {
         Self { group: placement.group, name, candidates: placement.candidates() }
     }
 }
 
 impl Router {
-    pub(crate) fn new(node: Node, images: watch::Receiver<Arc<Image>>, peers: Arc<Peers>) -> Self {
+    pub fn new(node: Node, images: watch::Receiver<Arc<Image>>, peers: Arc<Peers>) -> Self {
         let long_polls = Semaphore::new(LONG_POLLS_MAX);
         let hints = LeaderHints::default();
         let failed_lookups = FailedLeaderLookups::default();
@@ -182,32 +183,32 @@ impl Router {
     }
 
     /// Returns this node's Raft groups and connections.
-    pub(crate) fn node(&self) -> &Node {
+    pub fn node(&self) -> &Node {
         &self.node
     }
 
     /// Returns the ID of this node.
-    pub(crate) fn id(&self) -> NodeId {
+    pub fn id(&self) -> NodeId {
         self.node.id()
     }
 
     /// Returns the known peers.
-    pub(crate) fn peers(&self) -> &Peers {
+    pub fn peers(&self) -> &Peers {
         &self.peers
     }
 
     /// Returns this node's current copy of the metadata.
-    pub(crate) fn image(&self) -> Arc<Image> {
+    pub fn image(&self) -> Arc<Image> {
         Arc::clone(&self.images.borrow())
     }
 
     /// Subscribes to metadata changes.
-    pub(crate) fn images(&self) -> watch::Receiver<Arc<Image>> {
+    pub fn images(&self) -> watch::Receiver<Arc<Image>> {
         self.images.clone()
     }
 
     /// Waits until this node's metadata has the lowest feature level at which it serves.
-    pub(crate) async fn await_floor(&self) {
+    pub async fn await_floor(&self) {
         // The sender is dropped only when the node stops, and then nothing is served either.
         if self.images().wait_for(|image| !image.is_below_floor()).await.is_err() {
             std::future::pending::<()>().await;
@@ -220,16 +221,12 @@ impl Router {
     }
 
     /// Returns the name of a group for use in messages.
-    pub(crate) fn name_of(&self, group: GroupId) -> String {
+    pub fn name_of(&self, group: GroupId) -> String {
         self.image().name_of(group)
     }
 
     /// Returns the target for a partition.
-    pub(crate) fn partition(
-        &self,
-        topic: &TopicName,
-        partition: PartitionId,
-    ) -> Result<Target, Error> {
+    pub fn partition(&self, topic: &TopicName, partition: PartitionId) -> Result<Target, Error> {
         let image = self.image();
         let (_, placement) = image.partition(topic, partition)?;
         Ok(Target::from_placement(format!("{topic}-{partition}"), placement))
@@ -237,7 +234,7 @@ impl Router {
 
     /// Sends a call to the leader of the group, and retries where that is safe. `local` serves the
     /// call if this node is the leader.
-    pub(crate) async fn route<C: Call>(
+    pub async fn route<C: Call>(
         &self,
         local: &impl Serve<C>,
         target: &Target,
@@ -391,7 +388,7 @@ impl Router {
     }
 
     /// Sends a call to a specific broker, without retries.
-    pub(crate) async fn call_broker<C: Call>(
+    pub async fn call_broker<C: Call>(
         &self,
         to: NodeId,
         group: GroupId,
@@ -509,7 +506,7 @@ impl Router {
 
     /// Returns the not-leader error that names `leader`, with its address for callers that do not
     /// know it.
-    pub(crate) fn not_leader(&self, leader: Option<NodeId>) -> NotServed {
+    pub fn not_leader(&self, leader: Option<NodeId>) -> NotServed {
         let leader = leader.filter(|leader| *leader != self.id());
         let image = self.image();
         let address = leader.and_then(|leader| image.broker(leader)).map(|b| b.peer.clone());
@@ -540,7 +537,7 @@ impl Router {
     }
 
     /// Returns the broker that last served a routed call to `group`, unless a later call failed.
-    pub(crate) fn last_server(&self, group: GroupId) -> Option<NodeId> {
+    pub fn last_server(&self, group: GroupId) -> Option<NodeId> {
         self.hints.get(group)
     }
 

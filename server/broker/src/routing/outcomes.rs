@@ -13,11 +13,7 @@ const BUSY_RETRY_AFTER: Duration = Duration::from_millis(100);
 impl Router {
     /// Converts the outcome of a proposal to the group of `target`. A definite rejection becomes a
     /// redirect if another replica could accept the proposal.
-    pub(crate) fn check_appended(
-        &self,
-        target: &Target,
-        outcome: Outcome,
-    ) -> Result<Appended, NotServed> {
+    pub fn check_appended(&self, target: &Target, outcome: Outcome) -> Result<Appended, NotServed> {
         let reason = match outcome {
             Outcome::Appended(appended) => return Ok(appended),
             Outcome::Unknown(reason) => return Err(outcome_unknown(target, &reason).into()),
@@ -45,7 +41,7 @@ impl Router {
     }
 
     /// Converts the rejection of a read from the group of `target` to an error or a redirect.
-    pub(crate) fn read_error(&self, target: &Target, error: PartitionReadError) -> NotServed {
+    pub fn read_error(&self, target: &Target, error: PartitionReadError) -> NotServed {
         match error {
             // Do not redirect, because this replica is intact and the others use the same tier.
             PartitionReadError::Tier(error) => {
@@ -98,7 +94,7 @@ impl Router {
 }
 
 /// Returns the error for a write that may or may not be in the log.
-pub(crate) fn outcome_unknown(target: &Target, reason: &str) -> Error {
+pub fn outcome_unknown(target: &Target, reason: &str) -> Error {
     Error::new(ErrorKind::OutcomeUnknown, format!("{}: {reason}", target.name))
 }
 

@@ -30,7 +30,7 @@ use uuid::Uuid;
 
 /// This node's identity and the registrations of its peers.
 #[derive(Debug)]
-pub(crate) struct Peers(Mutex<PeerRegistrations>);
+pub struct Peers(Mutex<PeerRegistrations>);
 
 #[derive(Debug)]
 struct PeerRegistrations {
@@ -41,13 +41,13 @@ struct PeerRegistrations {
 }
 
 impl Peers {
-    pub(crate) fn new(identity: Identity, peers: impl IntoIterator<Item = Registration>) -> Self {
+    pub fn new(identity: Identity, peers: impl IntoIterator<Item = Registration>) -> Self {
         let peers = peers.into_iter().map(|peer| (peer.id, peer)).collect();
         Self(Mutex::new(PeerRegistrations { identity, peers, wiped: BTreeSet::new() }))
     }
 
     /// Records a peer's registration, and returns whether it changed.
-    pub(crate) fn record(&self, peer: &Registration) -> bool {
+    pub fn record(&self, peer: &Registration) -> bool {
         let mut state = self.state();
         let has_changed = state.peers.get(&peer.id) != Some(peer);
         if has_changed {
@@ -57,14 +57,14 @@ impl Peers {
     }
 
     /// Removes a peer that left the cluster. It is then treated as if it had never registered.
-    pub(crate) fn remove(&self, peer: NodeId) {
+    pub fn remove(&self, peer: NodeId) {
         let mut state = self.state();
         state.peers.remove(&peer);
         state.wiped.remove(&peer);
     }
 
     /// Records the cluster ID, and returns the identity to persist if the ID changed.
-    pub(crate) fn join(&self, cluster: Uuid) -> Option<Identity> {
+    pub fn join(&self, cluster: Uuid) -> Option<Identity> {
         let mut state = self.state();
         if cluster.is_nil() || state.identity.cluster == cluster {
             return None;
@@ -74,17 +74,17 @@ impl Peers {
     }
 
     /// Returns the ID of this node's cluster, which is nil until it is known.
-    pub(crate) fn cluster(&self) -> Uuid {
+    pub fn cluster(&self) -> Uuid {
         self.state().identity.cluster
     }
 
     /// Returns whether `node` is known to have registered.
-    pub(crate) fn contains(&self, node: NodeId) -> bool {
+    pub fn contains(&self, node: NodeId) -> bool {
         self.state().peers.contains_key(&node)
     }
 
     /// Returns the IDs of all known peers.
-    pub(crate) fn ids(&self) -> Vec<NodeId> {
+    pub fn ids(&self) -> Vec<NodeId> {
         self.state().peers.keys().copied().collect()
     }
 
@@ -94,7 +94,7 @@ impl Peers {
     }
 
     /// Checks whether a peer may connect to this node.
-    pub(crate) fn admit(&self, hello: &Hello) -> Result<(), HandshakeRejection> {
+    pub fn admit(&self, hello: &Hello) -> Result<(), HandshakeRejection> {
         let state = &mut *self.state();
         state.wiped.remove(&hello.from);
         match state.peers.get(&hello.from) {

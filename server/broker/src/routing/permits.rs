@@ -33,20 +33,20 @@ const PERMITS_MAX: usize = 16_384;
 pub(crate) struct Permit {
     pub(super) issuer: NodeId,
     /// The term of the group when the permit was issued.
-    pub(super) term: u64,
-    pub(super) number: u64,
+    pub term: u64,
+    pub number: u64,
 }
 
 /// The outcome of an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Effect {
+pub enum Effect {
     None,
     Applied,
     Unknown,
 }
 
 /// The permits that this broker has issued.
-pub(super) struct Permits(Mutex<Table>);
+pub struct Permits(Mutex<Table>);
 
 struct Table {
     next_number: u64,
@@ -62,7 +62,7 @@ enum Idle {
 }
 
 /// A running call, which ends when this is dropped.
-pub(super) struct Running<'a> {
+pub struct Running<'a> {
     permits: &'a Permits,
     number: u64,
     /// The effect to remember, if the caller may need it.
@@ -70,7 +70,7 @@ pub(super) struct Running<'a> {
 }
 
 impl Permits {
-    pub(super) fn new() -> Self {
+    pub fn new() -> Self {
         // A permit from before a restart must not match a new one.
         let next_number = rand::random::<u64>() / 2;
         Self(Mutex::new(Table { next_number, idle: BTreeMap::new(), running: BTreeMap::new() }))
@@ -86,7 +86,7 @@ impl Permits {
     }
 
     /// Uses up a permit, if it is still open.
-    pub(super) fn start(&self, number: u64, now: Instant) -> Option<Running<'_>> {
+    pub fn start(&self, number: u64, now: Instant) -> Option<Running<'_>> {
         let mut table = self.0.lock();
         let Idle::Open { expires_at } = *table.idle.get(&number)? else { return None };
         if now > expires_at {

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// Revokes the permit of an unanswered attempt, and requests the next.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct GetPermit {
+pub struct GetPermit {
     previous: Option<Permit>,
 }
 

@@ -28,9 +28,9 @@ const BUDGET_MAX: Duration = Duration::from_mins(10);
 /// The destination of a call, and how to send it.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Envelope {
-    pub(super) to: NodeId,
-    pub(super) kind: u8,
-    pub(super) is_cancellable: bool,
+    pub to: NodeId,
+    pub kind: u8,
+    pub is_cancellable: bool,
     pub(super) budget: Duration,
 }
 
@@ -49,7 +49,7 @@ impl Envelope {
 
 impl Router {
     /// Sends an encoded call, directly or through `via`, and returns the encoded reply.
-    pub(super) async fn send(
+    pub async fn send(
         &self,
         envelope: Envelope,
         via: Option<NodeId>,

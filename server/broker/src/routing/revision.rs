@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 /// The time that the controller has to confirm the metadata, unless a request has its own.
-pub(crate) const METADATA_TIMEOUT: Duration = Duration::from_secs(2);
+pub const METADATA_TIMEOUT: Duration = Duration::from_secs(2);
 /// The age from which a confirmation allows no more deletions.
 const CONFIRMATION_AGE_MAX: Duration = Duration::from_secs(30);
 /// The kind under which release 0.7.0 also sends [`ConfirmRevision`].
@@ -28,19 +28,19 @@ pub(crate) const GET_REVISION_KIND: u8 = 140;
 
 /// An image with every change that was committed before it was requested.
 #[derive(Debug, Clone)]
-pub(crate) struct ConfirmedImage {
+pub struct ConfirmedImage {
     image: Arc<Image>,
     requested_at: Instant,
 }
 
 impl ConfirmedImage {
     /// Returns whether a deletion in `group` that was decided by `settings` may go ahead.
-    pub(crate) fn confirms(&self, group: GroupId, settings: &Settings) -> bool {
+    pub fn confirms(&self, group: GroupId, settings: &Settings) -> bool {
         let current = self.image.group(group).map(|(_, _, topic, _)| &topic.settings);
         self.requested_at.elapsed() < CONFIRMATION_AGE_MAX && current == Some(settings)
     }
 
-    pub(crate) fn into_image(self) -> Arc<Image> {
+    pub fn into_image(self) -> Arc<Image> {
         self.image
     }
 }
@@ -55,7 +55,7 @@ impl Deref for ConfirmedImage {
 
 /// Requests the metadata revision with a linearizable read. Unlike a change, it takes no lock.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct ConfirmRevision;
+pub struct ConfirmRevision;
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct ConfirmedRevision(u64);
@@ -79,7 +79,7 @@ impl Serve<ConfirmRevision> for Router {
 impl Router {
     /// Brings this node's metadata up to date. Concurrent callers share a round trip.
     #[boxed]
-    pub(crate) async fn confirm_image(&self, deadline: Instant) -> Result<ConfirmedImage, Error> {
+    pub async fn confirm_image(&self, deadline: Instant) -> Result<ConfirmedImage, Error> {
         let requested_at = Instant::now();
         let round = async {
             let controller = Target::metadata(self.image().brokers().map(|it| it.id).collect());

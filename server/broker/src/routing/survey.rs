@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 /// What one broker reports about its replicas.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Reports {
+pub struct Reports {
     terms: Vec<(GroupId, TermReport)>,
     /// The claim of the controller, with its metadata revision.
     controller: Option<(LeaderClaim, u64)>,
@@ -22,27 +22,27 @@ pub(crate) struct Reports {
 
 /// The reports that one request has collected. It must not outlive that request.
 #[derive(Default)]
-pub(crate) struct Survey {
+pub struct Survey {
     terms: BTreeMap<GroupId, Vec<TermReport>>,
     controllers: Vec<(LeaderClaim, u64)>,
 }
 
 impl Survey {
-    pub(crate) fn add(&mut self, reports: Reports) {
+    pub fn add(&mut self, reports: Reports) {
         for (group, report) in reports.terms {
             self.terms.entry(group).or_default().push(report);
         }
         self.controllers.extend(reports.controller);
     }
 
-    pub(crate) fn confirms(&self, group: GroupId, claim: &LeaderClaim) -> bool {
+    pub fn confirms(&self, group: GroupId, claim: &LeaderClaim) -> bool {
         claim.is_confirmed_by(self.terms.get(&group).map_or(&[], Vec::as_slice))
     }
 }
 
 impl Router {
     /// Reports on those of the groups that have a replica on this node.
-    pub(crate) async fn report(&self, groups: &[GroupId], deadline: Instant) -> Reports {
+    pub async fn report(&self, groups: &[GroupId], deadline: Instant) -> Reports {
         let mut reports = Reports::default();
         for group in groups.iter().filter_map(|id| self.node.group(*id)) {
             reports.terms.push((group.id(), group.report_term()));
@@ -64,11 +64,7 @@ impl Router {
     }
 
     /// Waits until this node's metadata has every change that was committed before the survey.
-    pub(crate) async fn confirm_metadata(
-        &self,
-        survey: &Survey,
-        deadline: Instant,
-    ) -> Result<(), Error> {
+    pub async fn confirm_metadata(&self, survey: &Survey, deadline: Instant) -> Result<(), Error> {
         let is_current = survey.controllers.iter().any(|(claim, revision)| {
             *revision <= self.image().revision() && survey.confirms(METADATA_GROUP, claim)
         });
@@ -80,6 +76,6 @@ impl Router {
 }
 
 /// Returns whether `brokers` include a majority of `voters`.
-pub(crate) fn has_majority(brokers: &[NodeId], voters: &[NodeId]) -> bool {
+pub fn has_majority(brokers: &[NodeId], voters: &[NodeId]) -> bool {
     voters.iter().filter(|voter| brokers.contains(voter)).count() > voters.len() / 2
 }

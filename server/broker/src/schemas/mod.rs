@@ -54,7 +54,7 @@ pub enum SchemaTopicOwner {
 }
 
 impl Schemas {
-    pub(super) fn new(router: Arc<Router>, replicas: Arc<Replicas>, cluster: Arc<Cluster>) -> Self {
+    pub fn new(router: Arc<Router>, replicas: Arc<Replicas>, cluster: Arc<Cluster>) -> Self {
         Self {
             router,
             replicas,
@@ -117,7 +117,7 @@ impl Schemas {
         self.compiled.encoder(catalog, schema)
     }
 
-    pub(super) fn memory(&self) -> MemoryPart {
+    pub fn memory(&self) -> MemoryPart {
         MemoryPart::new("schemas", self.cached().bytes(), CATALOG_BYTES_MAX)
     }
 }

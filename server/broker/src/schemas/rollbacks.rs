@@ -17,17 +17,13 @@ const NAMED_MAX: usize = 100;
 pub(super) struct Evidence {
     pub(super) metadata_term: u64,
     /// Counts a takeover of the tier location before it happens, because clients do not wait.
-    pub(super) takeovers_due: u64,
+    pub takeovers_due: u64,
     /// The number of offsets of `_schemas` that have no record.
     pub(super) lost_offsets: u64,
 }
 
 /// Returns the names of the rollbacks that are not `handled`. Records store these names.
-pub(super) fn pending(
-    image: &Image,
-    evidence: Evidence,
-    handled: &BTreeSet<String>,
-) -> Vec<String> {
+pub fn pending(image: &Image, evidence: Evidence, handled: &BTreeSet<String>) -> Vec<String> {
     let Ok(registry) = image.topic(&topic_name()) else { return Vec::new() };
     let counts = [
         ("metadata", evidence.metadata_term / (2 * RECOVERY_EPOCH_STEP)),

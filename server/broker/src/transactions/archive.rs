@@ -47,7 +47,7 @@ impl Leader<'_> {
 
 impl Transactions {
     /// Expires the archived keys of those of `groups` that are coordinators.
-    pub(crate) async fn maintain_archives(&self, groups: &[Group], now_ms: i64) {
+    pub async fn maintain_archives(&self, groups: &[Group], now_ms: i64) {
         for group in groups {
             if let Ok(coordinator) = self.coordinator(group.id()) {
                 coordinator.state.archive.maintain(group, Offset::ZERO, now_ms).await;

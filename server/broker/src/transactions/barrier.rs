@@ -34,11 +34,11 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Pauses the commits of a coordinator for the barrier with this random id.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct PauseCommits(u64);
+pub struct PauseCommits(u64);
 
 /// Ends the pause of a barrier.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct ResumeCommits(u64);
+pub struct ResumeCommits(u64);
 
 /// The term of a coordinator's leader, and the number of commits that its node has proposed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +46,7 @@ pub(crate) struct CommitCount(u64, u64);
 
 /// Requests the ends of the partitions that a broker leads under a lease.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct GetMomentEnds;
+pub struct GetMomentEnds;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct LedEnds(Vec<(GroupId, MomentEnds)>);
@@ -198,7 +198,7 @@ impl Transactions {
     }
 
     /// Returns as soon as every partition is reported, so a broker that is down costs no time.
-    pub(crate) async fn gather_ends(&self, image: &Image) -> BTreeMap<GroupId, MomentEnds> {
+    pub async fn gather_ends(&self, image: &Image) -> BTreeMap<GroupId, MomentEnds> {
         let deadline = Instant::now() + ENDS_TIMEOUT;
         let peers = image.brokers().map(|it| it.id).filter(|id| *id != self.router.id());
         let mut replies: FuturesUnordered<_> = peers

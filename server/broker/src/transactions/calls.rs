@@ -78,44 +78,42 @@ plain_messages!(
     CommitInTransaction,
     CommitRequest,
     Reply,
-    Description,
-    Option<Decision>,
-    Vec<TransactionSummary>,
+    Description
 );
 
 /// Asks for the serial of a producer's open transaction. Version 2 of the protocol adds the
 /// participants to it, and version 1 checks that the producer has added them.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Enlist {
-    pub(super) id: TransactionalId,
+pub struct Enlist {
+    pub id: TransactionalId,
     pub(super) producer: ProducerEpoch,
-    pub(super) protocol: Protocol,
+    pub protocol: Protocol,
     pub(super) participants: Vec<GroupId>,
 }
 
 /// Ends a decided transaction in one partition or group coordinator.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct EndParticipant {
-    pub(super) key: TransactionKey,
+pub struct EndParticipant {
+    pub key: TransactionKey,
     pub(super) decision: Decision,
 }
 
 /// Asks how to end a transaction that has been open in a participant for long. The reply is `None`
 /// if it is active.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetOrphanDecision {
-    pub(super) id: TransactionalId,
-    pub(super) key: TransactionKey,
+pub struct GetOrphanDecision {
+    pub id: TransactionalId,
+    pub key: TransactionKey,
 }
 
 /// Requests the description of a transactional id.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct DescribeTransaction {
-    pub(super) id: TransactionalId,
+pub struct DescribeTransaction {
+    pub id: TransactionalId,
 }
 
 /// The fields of a `TransactionView`, and the serial of the open transaction.
-pub(crate) type Description = (TransactionSummary, Vec<TransactionPartition>, bool, Option<u64>);
+pub type Description = (TransactionSummary, Vec<TransactionPartition>, bool, Option<u64>);
 
 /// The selection of a listing.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -134,23 +132,23 @@ pub struct TransactionFilter {
 
 /// Requests the first matching ids of a coordinator.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct ListTransactions(pub(super) TransactionFilter);
+pub struct ListTransactions(pub(super) TransactionFilter);
 
 /// Aborts a transaction if it is still open.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct AbortTransaction {
-    pub(super) id: TransactionalId,
-    pub(super) serial: u64,
-    pub(super) cause: AbortCause,
+pub struct AbortTransaction {
+    pub id: TransactionalId,
+    pub serial: u64,
+    pub cause: AbortCause,
 }
 
 /// Appends a batch of an HTTP transaction.
 #[derive(Debug, Clone)]
-pub(crate) struct AppendInTransaction {
-    pub(super) id: TransactionalId,
-    pub(crate) batch: RecordBatch,
+pub struct AppendInTransaction {
+    pub id: TransactionalId,
+    pub batch: RecordBatch,
     /// The conditions on keys, which only the leader sets.
-    pub(super) check: Option<Arc<KeyCheck>>,
+    pub check: Option<Arc<KeyCheck>>,
 }
 
 impl Appending for AppendInTransaction {
@@ -180,8 +178,8 @@ impl Message for AppendInTransaction {
 
 /// Commits the offsets of an HTTP transaction.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct CommitInTransaction {
-    pub(super) id: TransactionalId,
+pub struct CommitInTransaction {
+    pub id: TransactionalId,
     pub(super) producer: ProducerEpoch,
-    pub(super) offsets: TransactionOffsets,
+    pub offsets: TransactionOffsets,
 }

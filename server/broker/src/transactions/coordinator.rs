@@ -40,13 +40,13 @@ impl Connection {
 }
 
 /// The replica of one coordinator.
-pub(super) struct Coordinator {
-    pub(super) group: Group,
-    pub(super) state: TransactionsReader,
+pub struct Coordinator {
+    pub group: Group,
+    pub state: TransactionsReader,
     leadership: Mutex<Leadership>,
     /// Notified when the markers of a transaction are all committed.
     pub(super) finished: watch::Sender<()>,
-    pub(super) gate: CommitGate,
+    pub gate: CommitGate,
 }
 
 /// What the leader knows in addition to the replicated state. It is valid for one term.
@@ -57,7 +57,7 @@ pub(super) struct Leadership {
     /// records that.
     pub(super) finished: BTreeMap<TransactionalId, u64>,
     /// The open transactions, by serial.
-    pub(super) open: BTreeMap<u64, Observed>,
+    pub open: BTreeMap<u64, Observed>,
 }
 
 /// The leader's knowledge of an open transaction.
@@ -65,7 +65,7 @@ pub(super) struct Observed {
     /// When this leader first saw the transaction open.
     pub(super) seen_at: Instant,
     /// When the transaction times out. The driver sets it.
-    pub(super) deadline: Option<Instant>,
+    pub deadline: Option<Instant>,
     /// The connection that last added a participant.
     pub(super) adder: Option<Connection>,
     /// The connection whose request to end the transaction was last refused.
@@ -73,7 +73,7 @@ pub(super) struct Observed {
 }
 
 impl Leadership {
-    pub(super) fn observe(&mut self, serial: u64) -> &mut Observed {
+    pub fn observe(&mut self, serial: u64) -> &mut Observed {
         let new =
             || Observed { seen_at: Instant::now(), deadline: None, adder: None, challenged: None };
         self.open.entry(serial).or_insert_with(new)
@@ -95,13 +95,13 @@ impl Observed {
 }
 
 impl Coordinator {
-    pub(super) fn new(group: Group, state: TransactionsReader) -> Self {
+    pub fn new(group: Group, state: TransactionsReader) -> Self {
         let (leadership, gate) = Default::default();
         Self { group, state, leadership, finished: watch::Sender::new(()), gate }
     }
 
     /// Returns the current term if this replica is the leader.
-    pub(super) fn term(&self) -> Option<u64> {
+    pub fn term(&self) -> Option<u64> {
         match self.group.role() {
             Role::Leading { term } => Some(term.get()),
             Role::Following { .. } | Role::Electing { .. } | Role::Taking { .. } => None,
@@ -119,21 +119,17 @@ impl Coordinator {
 }
 
 /// The context of one request or one timer on a coordinator that this node leads.
-pub(super) struct Leader<'a> {
-    pub(super) transactions: &'a Transactions,
-    pub(super) coordinator: Arc<Coordinator>,
-    pub(super) target: Target,
-    pub(super) term: u64,
-    pub(super) deadline: Instant,
+pub struct Leader<'a> {
+    pub transactions: &'a Transactions,
+    pub coordinator: Arc<Coordinator>,
+    pub target: Target,
+    pub term: u64,
+    pub deadline: Instant,
 }
 
 impl Transactions {
     /// Returns the context for the coordinator of `target`, or an error that names its leader.
-    pub(super) fn leader(
-        &self,
-        target: &Target,
-        deadline: Instant,
-    ) -> Result<Leader<'_>, NotServed> {
+    pub fn leader(&self, target: &Target, deadline: Instant) -> Result<Leader<'_>, NotServed> {
         let coordinator = self.coordinator(target.group)?;
         let term =
             coordinator.term().ok_or_else(|| self.router.not_leader(coordinator.group.leader()))?;
@@ -148,7 +144,7 @@ impl Leader<'_> {
 
     /// Confirms that this node still leads the coordinator and has applied everything that was
     /// committed before the call.
-    pub(super) async fn confirm(&self) -> Result<(), NotServed> {
+    pub async fn confirm(&self) -> Result<(), NotServed> {
         let _stage = stages::begin(Stage::Confirm, Some(self.target.group));
         let confirmed = self.coordinator.group.linearize(self.deadline).await;
         confirmed
@@ -158,7 +154,7 @@ impl Leader<'_> {
 
     /// Proposes an action and returns its result. The command also records the transactions that
     /// have completed, which saves a round of replication between two transactions.
-    pub(super) async fn execute(&self, action: Action) -> Result<Reply, NotServed> {
+    pub async fn execute(&self, action: Action) -> Result<Reply, NotServed> {
         let admitted = self.coordinator.gate.admit(&action).await;
         let command = Command::Transaction(TransactionCommand {
             completed: self.completed_for(&action),

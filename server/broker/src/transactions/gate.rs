@@ -15,7 +15,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Admits the commit decisions of one coordinator's replica.
 #[derive(Default)]
 pub(super) struct CommitGate {
-    pub(super) state: Mutex<GateState>,
+    pub state: Mutex<GateState>,
     pub(super) resumed: Notify,
 }
 
@@ -26,7 +26,7 @@ pub(super) struct GateState {
     /// The earliest start of the next pause.
     next_pause_at: Option<Instant>,
     pub(super) proposed: u64,
-    pub(super) in_flight: usize,
+    pub in_flight: usize,
     /// Whether a proposal has ended without a result, and so may still commit.
     pub(super) is_in_doubt: bool,
 }
@@ -62,7 +62,7 @@ impl GateState {
     }
 
     /// Begins or joins a pause, or returns when that is possible.
-    pub(super) fn pause(&mut self, barrier: u64, now: Instant) -> Result<(), Instant> {
+    pub fn pause(&mut self, barrier: u64, now: Instant) -> Result<(), Instant> {
         if self.paused_until(now).is_none()
             && let Some(next) = self.next_pause_at.filter(|next| now < *next)
         {
@@ -72,7 +72,7 @@ impl GateState {
         Ok(())
     }
 
-    pub(super) fn resume(&mut self, barrier: u64, now: Instant) {
+    pub fn resume(&mut self, barrier: u64, now: Instant) {
         if self.paused_until(now).is_some()
             && let Some((_, barriers)) = &mut self.pause
             && barriers.remove(&barrier)
@@ -85,7 +85,7 @@ impl GateState {
 
 impl CommitGate {
     /// Waits until a commit may be proposed. Other actions need no admission.
-    pub(super) async fn admit(&self, action: &Action) -> Option<Admitted<'_>> {
+    pub async fn admit(&self, action: &Action) -> Option<Admitted<'_>> {
         if !matches!(
             action,
             Action::End { decision: Decision::Commit, .. } | Action::CommitRequest(_)

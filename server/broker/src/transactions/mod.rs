@@ -30,17 +30,16 @@ mod producer;
 mod request;
 mod write;
 
-pub(super) use barrier::{GetMomentEnds, PauseCommits, ResumeCommits};
-pub use calls::TransactionFilter;
-pub(super) use calls::{
+pub use barrier::{GetMomentEnds, PauseCommits, ResumeCommits};
+pub use calls::{
     AbortTransaction, AppendInTransaction, CommitInTransaction, DescribeTransaction,
-    EndParticipant, Enlist, GetOrphanDecision, ListTransactions,
+    EndParticipant, Enlist, GetOrphanDecision, ListTransactions, TransactionFilter,
 };
 pub use coordinator::Connection;
 pub use describe::{BlockedPartition, LISTED_TRANSACTIONS_MAX, TransactionStats};
 pub use producer::ProducerRequest;
 pub use request::AtomicWrite;
-pub(super) use server_core::coordinator::transactions::{BeginRequest, CommitRequest};
+pub use server_core::coordinator::transactions::{BeginRequest, CommitRequest};
 pub use write::TransactionalWrite;
 
 use super::cluster::Cluster;
@@ -80,7 +79,7 @@ pub struct Transactions {
 }
 
 impl Transactions {
-    pub(super) fn new(
+    pub fn new(
         router: Arc<Router>,
         replicas: Arc<Replicas>,
         cluster: Arc<Cluster>,
@@ -103,19 +102,19 @@ impl Transactions {
     }
 
     /// Starts coordinating the transactions of a replica that was just opened, until it is closed.
-    pub(super) fn add_coordinator(self: &Arc<Self>, group: Group, state: TransactionsReader) {
+    pub fn add_coordinator(self: &Arc<Self>, group: Group, state: TransactionsReader) {
         let coordinator = Arc::new(Coordinator::new(group, state));
         self.coordinators.lock().insert(coordinator.group.id(), Arc::clone(&coordinator));
         self.tasks.spawn("transactions", Arc::clone(self).drive(coordinator));
     }
 
     /// Drops a coordinator whose replica was removed from this node.
-    pub(super) fn remove_coordinator(&self, group: GroupId) {
+    pub fn remove_coordinator(&self, group: GroupId) {
         self.coordinators.lock().remove(&group);
     }
 
     /// Returns the memory used by the transactions of the local coordinators.
-    pub(super) fn memory(&self) -> MemoryPart {
+    pub fn memory(&self) -> MemoryPart {
         let coordinators = self.coordinators.lock();
         let bytes = coordinators
             .values()

@@ -33,7 +33,7 @@ type Open = BTreeMap<(TransactionalId, TransactionKey), Vec<GroupId>>;
 impl Transactions {
     /// Looks for orphaned transactions, and prunes the indexes of aborts, for the lifetime of the
     /// broker.
-    pub(crate) async fn sweep(self: Arc<Self>) {
+    pub async fn sweep(self: Arc<Self>) {
         let mut previous = Open::new();
         for sweep in 1..=u64::MAX {
             sleep(SWEEP_INTERVAL).await;

@@ -24,6 +24,7 @@ mod policy;
 mod remote;
 mod replica;
 mod state;
+mod status;
 mod store;
 mod summary;
 
@@ -44,6 +45,7 @@ pub use replica::ReplicaTier;
 pub use state::PageSize;
 pub use state::{DISCARDS_MAX, OBJECTS_MAX, Object, ObjectName, Tier, TierChange, TierCommand};
 pub(crate) use state::{Piece, TierExtension};
+pub use status::{DiscardedOffsets, PartitionTierStatus, UnreadableOffsets};
 pub use store::{
     LocationProblem, MESSAGE_PREFIX, ObjectError, ObjectStore, STALE_GENERATION, StoreError,
     StoreResult, TierReadError,

@@ -6,5 +6,4 @@ pub(super) mod key;
 pub(super) mod media;
 pub(super) mod offset;
 pub(super) mod record;
-pub mod strict_json;
 pub(crate) mod unique_names;

@@ -25,7 +25,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use server_broker::Broker;
+use server_admin::Broker;
 use server_core::config::{Config, ConsoleAccess, ConsoleColour};
 use server_core::error::{Error, ErrorKind};
 use sha2::{Digest, Sha256};

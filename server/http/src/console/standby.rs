@@ -8,7 +8,7 @@ use axum::Json;
 use axum::http::{Uri, header};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
-use server_broker::Broker;
+use server_admin::Broker;
 use server_core::error::{Error, ErrorKind};
 
 #[derive(Serialize)]

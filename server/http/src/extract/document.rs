@@ -4,13 +4,13 @@
 //! Any content type that REST Proxy clients use is accepted. REST Proxy v2 requests may omit it.
 
 use super::body;
-use crate::codec::media;
-use crate::codec::{strict_json, unique_names};
+use crate::codec::{media, unique_names};
 use crate::state::HttpState;
 use axum::extract::{FromRequest, Request};
 use axum::http::{Uri, header};
 use serde::de::DeserializeOwned;
 use server_core::error::{Error, ErrorKind};
+use server_core::strict_json;
 
 /// A parsed JSON body. A missing body is treated as an empty object.
 pub(crate) struct JsonBody<T>(pub(crate) T);

@@ -11,7 +11,7 @@ use axum::extract::{MatchedPath, Request};
 use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::Response;
 use hyper::body::{Frame, SizeHint};
-use server_broker::RequestView;
+use server_admin::RequestView;
 use server_core::security::UserName;
 use server_core::stages::{Stage, Stages, TRACE_PARENT};
 use std::net::IpAddr;

@@ -13,7 +13,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures::stream::{self, StreamExt};
 use protocol::api::{ActivitySample, EventView, NodeActivity};
 use serde::{Deserialize, Serialize};
-use server_broker::{EventGap, EventPosition, Timeline};
+use server_admin::{EventGap, EventPosition, Timeline};
 use server_core::error::{Error, ErrorKind};
 use std::collections::BTreeSet;
 use std::convert::Infallible;

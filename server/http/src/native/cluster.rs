@@ -12,7 +12,7 @@ use axum::extract::State;
 use futures::future::{join, join5};
 use protocol::api::{BrokerView, ClusterView, HealthReport};
 use serde::{Deserialize, Serialize};
-use server_broker::BLOCKING_AGE_MS;
+use server_admin::BLOCKING_AGE_MS;
 use server_core::error::Error;
 use server_core::security::tls::BrokerCertificates;
 use server_core::security::{Operation, ResourceKind};

@@ -5,14 +5,14 @@ use super::config::Settings;
 use super::guard::{GuardParams, Guarded};
 use super::topic::settings_as_strings;
 use crate::auth::RequestPrincipal;
-use crate::codec::strict_json::SettingText;
 use crate::extract::document::JsonBody;
 use crate::response::as_body_error;
 use crate::state::HttpState;
 use axum::Json;
 use axum::extract::State;
-use server_broker::GuardedChange;
+use server_admin::GuardedChange;
 use server_core::error::Error;
+use server_core::strict_json::SettingText;
 use std::collections::BTreeMap;
 
 /// Returns the cluster-wide settings that can be changed at runtime.

@@ -3,7 +3,6 @@
 use super::guard::{GuardParams, Guarded};
 use super::topic::settings_as_strings;
 use crate::auth::RequestPrincipal;
-use crate::codec::strict_json::SettingText;
 use crate::derives::ToSchema;
 use crate::extract::TopicPath;
 use crate::extract::document::JsonBody;
@@ -13,8 +12,9 @@ use axum::Json;
 use axum::extract::State;
 use protocol::api::SettingView;
 use serde::Serialize;
-use server_broker::GuardedChange;
+use server_admin::GuardedChange;
 use server_core::error::Error;
+use server_core::strict_json::SettingText;
 use std::collections::BTreeMap;
 
 /// The settings of a topic or of the cluster.

@@ -12,7 +12,7 @@ use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use protocol::api::{Impact, JobsAtRisk};
 use serde::{Deserialize, Serialize};
-use server_broker::{Consent, GuardedChange};
+use server_admin::{Consent, GuardedChange};
 use server_core::error::{Error, ErrorKind};
 
 /// The query parameters of a change that can destroy data.

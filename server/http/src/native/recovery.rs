@@ -10,7 +10,7 @@ use axum::Json;
 use axum::extract::State;
 use protocol::api::{RecoveryRequest, RecoveryView};
 use serde::{Deserialize, Serialize};
-use server_broker::StoredPartition;
+use server_admin::StoredPartition;
 use server_core::error::{Error, ErrorKind};
 use uuid::Uuid;
 

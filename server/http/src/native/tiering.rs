@@ -11,9 +11,9 @@ use axum::Json;
 use axum::extract::State;
 use protocol::{TopicName, TopicPartition};
 use serde::{Deserialize, Serialize};
-use server_broker::{DiscardedOffsets, PartitionTierStatus};
 use server_core::error::Error;
 use server_core::security::{Operation, ResourceKind};
+use server_core::tier::{DiscardedOffsets, PartitionTierStatus};
 use uuid::Uuid;
 
 /// The topic to look at.

@@ -1,10 +1,8 @@
 //! `PUT`, `GET`, `PATCH` and `DELETE /v1/topics/{topic}`.
 
 #[cfg(test)]
-use super::guard::Preview;
-use super::guard::{GuardParams, Guarded};
+use super::guard::{GuardParams, Guarded, Preview};
 use crate::auth::RequestPrincipal;
-use crate::codec::strict_json::SettingText;
 use crate::derives::{IntoParams, ToSchema};
 use crate::extract::document::JsonBody;
 use crate::extract::{QueryParams, TopicPath};
@@ -16,9 +14,11 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use protocol::api::{TopicSummary, TopicView};
 use serde::{Deserialize, Serialize};
-use server_broker::{Created, GuardedChange, MoveRequest, NewTopic};
+use server_admin::GuardedChange;
+use server_broker::{Created, MoveRequest, NewTopic};
 use server_core::error::Error;
 use server_core::security::Operation;
+use server_core::strict_json::SettingText;
 use std::collections::BTreeMap;
 
 /// A request to create a topic.

@@ -11,7 +11,8 @@ use axum::Json;
 use axum::extract::State;
 use protocol::TopicPartition;
 use serde::{Deserialize, Serialize};
-use server_broker::{Freshness, GuardedChange, LogEnds};
+use server_admin::GuardedChange;
+use server_broker::{Freshness, LogEnds};
 use server_core::error::{Error, ErrorKind};
 use uuid::Uuid;
 

@@ -4,7 +4,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
-use server_broker::{Broker, LimitUse};
+use server_admin::{Broker, LimitUse};
 use std::fmt;
 
 /// A collector that reads the use of each limit at each scrape.

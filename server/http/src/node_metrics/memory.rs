@@ -5,7 +5,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
-use server_broker::Broker;
+use server_admin::Broker;
 use server_core::process;
 use std::fmt;
 use storage::MemoryPart;

@@ -6,7 +6,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use protocol::api::{MirrorState, MirrorView};
-use server_broker::Broker;
+use server_admin::Broker;
 use std::fmt;
 
 /// The number of topics that have series. Beyond it, those that are healthy and lag least are left

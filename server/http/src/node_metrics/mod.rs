@@ -36,7 +36,7 @@ use process::ProcessMetrics;
 use prometheus_client::registry::Registry;
 use queues::QueueMetrics;
 use schemas::SchemaMetrics;
-use server_broker::Broker;
+use server_admin::Broker;
 use server_core::security::Tls;
 use std::sync::Arc;
 use tiering::TierMetrics;

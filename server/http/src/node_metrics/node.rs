@@ -8,7 +8,7 @@ use prometheus_client::metrics::exemplar::Exemplar;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Unit;
 use protocol::api::RaftGroupName;
-use server_broker::{Broker, Metrics, Monitor};
+use server_admin::{Broker, Metrics, Monitor};
 use server_core::security::Tls;
 use std::collections::HashMap;
 use std::fmt;

@@ -6,7 +6,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, text};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
-use server_broker::LedPartition;
+use server_admin::LedPartition;
 use std::fmt;
 
 /// A partition metric: name, help text and accessor.

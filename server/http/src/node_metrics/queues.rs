@@ -7,7 +7,8 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use protocol::api::{QueueCounts, QueueTiming};
-use server_broker::{Broker, PartitionDetails};
+use server_admin::Broker;
+use server_broker::PartitionDetails;
 use std::cmp::Reverse;
 use std::fmt;
 

@@ -4,7 +4,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
-use server_broker::Broker;
+use server_admin::Broker;
 use std::fmt;
 
 /// Reads the size of the catalog at each scrape.

@@ -8,7 +8,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use protocol::api::{GroupLagView, TopicActivity};
-use server_broker::{Broker, LAG_SERIES_MAX};
+use server_admin::{Broker, LAG_SERIES_MAX};
 use std::fmt;
 
 /// The maximum number of topics that have their own series.

@@ -1,7 +1,7 @@
 //! Corrections to the schemas that are derived from Rust types.
 
 use serde_json::Value;
-use server_broker::StoredPartition;
+use server_admin::StoredPartition;
 use utoipa::openapi::schema::{ArrayItems, OneOfBuilder, RefBuilder};
 use utoipa::openapi::{ArrayBuilder, Components, Object, ObjectBuilder, Ref, RefOr, Schema, Type};
 use utoipa::{PartialSchema as _, ToSchema as _};

@@ -8,12 +8,12 @@
 
 use crate::auth::RequestPrincipal;
 use crate::codec::record::IncomingRecord;
-use crate::codec::record::decoded::DecodedForm;
 use crate::state::HttpState;
 use schema::{KEY_HEADER, SchemaId, VALUE_HEADER};
 use serde_json::value::RawValue;
 use server_broker::Append;
 use server_core::client_limits::{self, Budget, MemoryReservation};
+use server_core::decoded_form::DecodedForm;
 use server_core::error::{Error, ErrorKind};
 use server_core::registry::{
     Catalog, Change, ChangeOutcome, Content, Deleted, Registration, SchemaType, Version,

@@ -3,7 +3,6 @@
 
 use crate::codec::media;
 use crate::codec::record::{IncomingRecord, JsonRecordFormat, RecordParser, SCHEMA_FIELDS};
-use crate::codec::strict_json;
 use crate::extract::document::check_utf8;
 use crate::records::{Encoder, ProxySchema, push_encoded};
 use axum::http::HeaderMap;
@@ -12,6 +11,7 @@ use server_broker::Append;
 use server_core::client_limits::block_if_large;
 use server_core::error::{Error, ErrorKind};
 use server_core::registry::{SchemaType, Version};
+use server_core::strict_json;
 
 /// An embedded format that needs schemas.
 #[derive(Clone, Copy)]

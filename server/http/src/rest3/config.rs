@@ -2,7 +2,6 @@
 
 use super::link::{Links, List};
 use crate::auth::RequestPrincipal;
-use crate::codec::strict_json::SettingText;
 use crate::derives::ToSchema;
 use crate::extract::document::JsonBody;
 use crate::extract::{NamedPathParams, TopicPath};
@@ -14,10 +13,11 @@ use axum::http::StatusCode;
 use protocol::TopicName;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use server_broker::GuardedChange;
+use server_admin::GuardedChange;
 use server_broker::{DeclaredSetting, SettingSource};
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::settings::IgnoredSetting;
+use server_core::strict_json::SettingText;
 use std::collections::BTreeMap;
 
 /// A setting's new value.

@@ -3,7 +3,6 @@
 
 use super::entry_data::{DataSummary, EntryData};
 use crate::codec::record::{BASE64, HEADERS_MAX, Headers, IncomingRecord};
-use crate::codec::strict_json;
 use crate::derives::ToSchema;
 use crate::records::{Encoder, push_encoded};
 use base64::Engine;
@@ -12,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use server_broker::Append;
 use server_core::error::{Error, ErrorKind};
+use server_core::strict_json;
 use std::borrow::Cow;
 
 /// A record to append.

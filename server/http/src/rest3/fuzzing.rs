@@ -2,7 +2,7 @@
 
 use super::documents::DocumentSplitter;
 use super::entry::Entry;
-use crate::codec::strict_json;
+use server_core::strict_json;
 
 /// Parses the records of a body in chunks of `step` bytes. Returns the number of records parsed,
 /// and the error that stopped parsing, if any.

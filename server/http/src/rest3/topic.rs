@@ -2,7 +2,6 @@
 
 use super::link::{Links, List};
 use crate::auth::RequestPrincipal;
-use crate::codec::strict_json::SettingText;
 use crate::derives::ToSchema;
 use crate::extract::TopicPath;
 use crate::extract::document::JsonBody;
@@ -15,10 +14,11 @@ use protocol::TopicName;
 use protocol::api::TopicSummary;
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
-use server_broker::GuardedChange;
+use server_admin::GuardedChange;
 use server_broker::{Created, NewTopic};
 use server_core::error::{Error, ErrorKind};
 use server_core::security::ResourceKind;
+use server_core::strict_json::SettingText;
 use std::collections::BTreeMap;
 
 /// A request to create a topic.

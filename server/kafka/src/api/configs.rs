@@ -5,7 +5,7 @@ use super::group_configs;
 use super::topics::{TopicRequestError, admin_error, find_duplicates};
 use crate::state::Client;
 use protocol::kafka::{ErrorCode, alter_configs, incremental_alter_configs};
-use server_broker::GuardedChange;
+use server_admin::GuardedChange;
 use server_broker::{DeclaredSetting, SettingSource};
 use server_core::metadata::settings::{self, IgnoredSetting, Setting};
 use server_core::security::Operation;

@@ -8,7 +8,7 @@ use crate::state::Client;
 use protocol::TopicPartition;
 use protocol::api::Isolation;
 use protocol::kafka::{ErrorCode, delete_records, list_offsets, offset_for_leader_epoch};
-use server_broker::GuardedChange;
+use server_admin::GuardedChange;
 use server_broker::{LocalPartition, NotServed};
 use server_core::fan_out::join_all;
 use server_core::memory::decompression;

@@ -5,7 +5,7 @@ pub mod late;
 
 use futures::future::try_join_all;
 use server::Server;
-use server_broker::Broker;
+use server_admin::Broker;
 use server_core::config::{Config, InitialMember, KafkaListener};
 use server_http::{HostPolicy, HttpOptions, Limits};
 use std::net::SocketAddr;

@@ -36,8 +36,8 @@ use raft::transport::Network;
 use rand::rngs::StdRng;
 use rand::seq::{IteratorRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
-use server_broker::{BLOCKING_AGE_MS, Broker, Created, MoveRequest, NewTopic, PartitionMove};
-use server_broker::{Unready, UnreadyPart};
+use server_admin::{BLOCKING_AGE_MS, Broker};
+use server_broker::{Created, MoveRequest, NewTopic, PartitionMove, Unready, UnreadyPart};
 use server_core::config::FEATURE_LEVEL;
 use server_core::security::folder::ClusterFolder;
 use simulation::{

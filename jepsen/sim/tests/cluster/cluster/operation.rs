@@ -7,7 +7,7 @@ use crate::member::Member;
 use raft::NodeId;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom};
-use server_broker::Broker;
+use server_admin::Broker;
 use server_core::error::Error;
 use server_core::metadata::{BrokerState, Image};
 use simulation::Termination;

@@ -3,7 +3,7 @@
 use super::Cluster;
 use protocol::TopicName;
 use raft::NodeId;
-use server_broker::Broker;
+use server_admin::Broker;
 use simulation::Termination;
 use std::collections::BTreeSet;
 use std::path::Path;

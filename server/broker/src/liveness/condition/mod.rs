@@ -34,7 +34,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Requests a broker's [`Condition`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetCondition {
+pub struct GetCondition {
     /// Whether the broker flushes to its disk first.
     flushes: bool,
 }
@@ -54,7 +54,7 @@ impl Call for GetCondition {
 
 /// A broker's report on itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Condition {
+pub struct Condition {
     is_stopping: bool,
     impairment: Option<Impairment>,
     /// `None` if the broker's version does not measure them.
@@ -108,12 +108,12 @@ impl Conditions {
 
 impl Liveness {
     /// Returns whether the disk of `broker` has stalled, or it is starved unlike its peers.
-    pub(crate) fn is_impaired(&self, broker: NodeId) -> bool {
+    pub fn is_impaired(&self, broker: NodeId) -> bool {
         self.conditions.read(broker, |it| it.impairment).is_some()
     }
 
     /// Returns whether `broker` has begun to shut down, or is about to because its disk failed.
-    pub(crate) fn is_stopping(&self, broker: NodeId) -> bool {
+    pub fn is_stopping(&self, broker: NodeId) -> bool {
         if broker == self.router.id() {
             return self.standing.is_shutting_down() || self.replicas.store().failure().is_some();
         }
@@ -143,7 +143,7 @@ impl Liveness {
         self.conditions.read(node, |it| it.impairment.and(it.describe(node)))
     }
 
-    pub(crate) fn add_impairments(&self, health: &mut HealthReport) {
+    pub fn add_impairments(&self, health: &mut HealthReport) {
         for (node, (_, condition)) in &*self.conditions.reports.lock() {
             let Some(message) = condition.describe(*node) else { continue };
             match condition.impairment {
@@ -228,7 +228,7 @@ impl Liveness {
     }
 
     /// Polls all live peers now, because one may have begun to stop since the last poll.
-    pub(crate) async fn refresh_conditions(&self) {
+    pub async fn refresh_conditions(&self) {
         let image = self.router.image();
         let deadline = Instant::now() + REFRESH_TIMEOUT;
         let peers = image.brokers().map(|broker| broker.id);
@@ -238,10 +238,7 @@ impl Liveness {
 
     /// Returns those of `brokers` that are impaired or do not complete a flush now, each with the
     /// end of a sentence about it.
-    pub(crate) async fn unreliable_brokers(
-        &self,
-        brokers: &[NodeId],
-    ) -> BTreeMap<NodeId, &'static str> {
+    pub async fn unreliable_brokers(&self, brokers: &[NodeId]) -> BTreeMap<NodeId, &'static str> {
         let deadline = Instant::now() + FLUSH_TIMEOUT;
         let check = |broker: NodeId| async move {
             let condition = if broker == self.router.id() {

@@ -48,7 +48,7 @@ impl Replicas {
 
     /// Expires the archived keys of the local replicas, and moves to the end of the log the runs
     /// that keep released records from being purged.
-    pub(crate) async fn maintain_archives(&self, groups: &[raft::Group], now_ms: i64) {
+    pub async fn maintain_archives(&self, groups: &[raft::Group], now_ms: i64) {
         for group in groups {
             let Some(state) = self.replicated(group.id()) else { continue };
             let evicted = state.tier.evicted().map(Offset::new);

@@ -20,15 +20,15 @@ use tokio::time::Instant;
 
 /// Appends a one-shot batch. It needs a permit, because a partition forgets a key in time.
 #[derive(Debug, Clone)]
-pub(crate) struct AppendIdempotent {
-    pub(crate) append: AppendBatch,
+pub struct AppendIdempotent {
+    pub append: AppendBatch,
     /// The id under which an unstamped attempt was stored.
     pub(in crate::replicas) bare_id: i64,
 }
 
 /// Reserves a key in its home.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct ClaimIdempotencyKey {
+pub struct ClaimIdempotencyKey {
     pub(super) claim: IdempotencyClaim,
     /// The id of an unstamped attempt that would have had another layout.
     pub(super) unless_known: Option<i64>,
@@ -36,8 +36,8 @@ pub(crate) struct ClaimIdempotencyKey {
 
 /// Asks a key's home which request has used the key.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct FindIdempotencyKey {
-    pub(super) id: i64,
+pub struct FindIdempotencyKey {
+    pub id: i64,
     pub(super) bare_id: i64,
 }
 

@@ -17,7 +17,7 @@ mod archive;
 mod calls;
 mod unstamped;
 
-pub(crate) use calls::{AppendIdempotent, ClaimIdempotencyKey, FindIdempotencyKey};
+pub use calls::{AppendIdempotent, ClaimIdempotencyKey, FindIdempotencyKey};
 
 use super::{Conditional, Idempotence, Produced, Replicas};
 use crate::routing::Target;
@@ -34,14 +34,14 @@ use tokio::time::Instant;
 /// One user's request with an idempotency key.
 #[derive(Debug, Clone)]
 pub struct IdempotentRequest {
-    pub(super) key: Vec<u8>,
+    pub key: Vec<u8>,
     id: ProducerId,
     fingerprint: i32,
     pub(super) home: Target,
     homes: u32,
     /// The partition count by which the records are partitioned, unless the request names one
     /// partition.
-    pub(super) layout: Option<u32>,
+    pub layout: Option<u32>,
     /// Whether an earlier attempt is known to have used the key.
     pub(super) is_retry: bool,
 }
@@ -75,7 +75,7 @@ fn relate(attempt: Stamp, earlier: IdempotencyKeyUse, homes: u32) -> Relation {
 
 impl IdempotentRequest {
     /// Returns `None` if `partition` does not exist.
-    pub(super) fn new(
+    pub fn new(
         image: &Image,
         (name, topic): (&TopicName, &Topic),
         partition: Option<PartitionId>,

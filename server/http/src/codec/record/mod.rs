@@ -17,7 +17,6 @@
 
 use super::media::MediaType;
 
-pub mod decoded;
 mod headers;
 mod read;
 pub(crate) mod shape;

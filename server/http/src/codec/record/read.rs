@@ -2,8 +2,7 @@
 //! being parsed. A record needs no allocation unless it has escapes, base64 or headers.
 
 use super::headers::Encoding;
-use super::{BASE64, Headers, JsonRecordFormat, decoded};
-use crate::codec::strict_json::{self, StrictObjects};
+use super::{BASE64, Headers, JsonRecordFormat};
 use base64::Engine;
 use protocol::batch::DELIVER_AT_HEADER;
 use protocol::{canonical, timestamp};
@@ -11,8 +10,10 @@ use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 use server_broker::{Append, NewRecord};
+use server_core::decoded_form;
 use server_core::error::{Error, ErrorKind};
 use server_core::record_keys::Expected;
+use server_core::strict_json::{self, StrictObjects};
 use std::fmt;
 
 /// A record parsed from a request.
@@ -73,7 +74,7 @@ impl IncomingRecord<'_> {
 struct RawJsonRecord<'a> {
     #[serde(borrow, default)]
     key: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "decoded::present")]
+    #[serde(borrow, default, deserialize_with = "decoded_form::present")]
     value: Option<&'a RawValue>,
     #[serde(default)]
     partition: Option<u32>,
@@ -248,11 +249,11 @@ impl<F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> RecordParser<F> {
         let value = decode_bytes(json_value, value_conversion, self.depth_max, &mut self.value)
             .map_err(|error| add_context(error.into_error("value")))?;
         let source = raw.value_source.as_deref().filter(|source| {
-            is_json && json_value.is_some_and(|value| decoded::is_source_of(source, value))
+            is_json && json_value.is_some_and(|value| decoded_form::is_source_of(source, value))
         });
         let value = source.map(str::as_bytes).or(value);
-        decoded::check_unambiguous("key", key, raw.key_schema)
-            .and(decoded::check_unambiguous("value", value, raw.value_schema))
+        decoded_form::check_unambiguous("key", key, raw.key_schema)
+            .and(decoded_form::check_unambiguous("value", value, raw.value_schema))
             .map_err(|reason| add_context(Error::new(ErrorKind::NotConvertible, reason)))?;
         let expected = Expected::parse(raw.if_match.as_deref(), raw.if_none_match.as_deref());
         let expected = expected.map_err(add_context)?;

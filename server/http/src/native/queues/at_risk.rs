@@ -1,7 +1,6 @@
 //! `POST /v1/topics/{topic}/scheduled/at-risk`: the scheduled jobs that a change would remove.
 
 use crate::auth::RequestPrincipal;
-use crate::codec::strict_json::SettingText;
 use crate::derives::ToSchema;
 use crate::extract::TopicPath;
 use crate::extract::document::JsonBody;
@@ -13,10 +12,11 @@ use axum::extract::State;
 use protocol::api::JobsAtRisk;
 use protocol::{PartitionId, TopicPartition};
 use serde::Deserialize;
-use server_broker::{Consent, GuardedChange};
+use server_admin::{Consent, GuardedChange};
 use server_core::coordinator::GroupName;
 use server_core::error::{Error, ErrorKind};
 use server_core::security::ResourceKind;
+use server_core::strict_json::SettingText;
 use std::collections::BTreeMap;
 
 /// A change to a topic. It has exactly one of `config` and `before`.

@@ -2,7 +2,6 @@
 
 use super::replay::{QueueOffset, QueueStart, positions};
 use crate::auth::RequestPrincipal;
-use crate::codec::strict_json::SettingText;
 use crate::derives::ToSchema;
 use crate::extract::QueuePath;
 use crate::extract::document::JsonBody;
@@ -14,11 +13,13 @@ use axum::http::StatusCode;
 use protocol::TopicName;
 use protocol::api::{QueueConfig, QueueView};
 use serde::Deserialize;
-use server_broker::{FetchFrom, GuardedChange, QueueEdit};
+use server_admin::GuardedChange;
+use server_broker::{FetchFrom, QueueEdit};
 use server_core::coordinator::GroupName;
 use server_core::error::{Error, ErrorKind};
 use server_core::queue::{QUEUE_SETTINGS, QueueSettings, SettingChanges, names};
 use server_core::security::Operation;
+use server_core::strict_json::SettingText;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -13,7 +13,7 @@ use axum::extract::State;
 use axum::response::Response;
 use protocol::api::{QueueSummary, QueueTiming, QueueView};
 use serde::Serialize;
-use server_broker::GuardedChange;
+use server_admin::GuardedChange;
 use server_core::error::Error;
 use server_core::metadata::Queue;
 use server_core::security::ResourceKind;

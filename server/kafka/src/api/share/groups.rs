@@ -10,7 +10,7 @@ use protocol::kafka::ErrorCode;
 use protocol::kafka::consumer_group_describe::{Assignment, TopicPartitions};
 use protocol::kafka::list_groups::ListedGroup;
 use protocol::kafka::share_group_describe::{DescribedGroup, Member, Request, Response};
-use server_broker::GuardedChange;
+use server_admin::GuardedChange;
 use server_core::coordinator::GroupName;
 use server_core::coordinator::share::ShareGroups;
 use server_core::queue::names;

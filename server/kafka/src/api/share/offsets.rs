@@ -10,7 +10,7 @@ use protocol::kafka::{
     ErrorCode, alter_share_group_offsets as alter, delete_share_group_offsets as delete,
     describe_share_group_offsets as describe,
 };
-use server_broker::GuardedChange;
+use server_admin::GuardedChange;
 use server_broker::{FetchFrom, QueueEdit};
 use server_core::coordinator::GroupName;
 use server_core::error::ErrorKind;
