@@ -1,5 +1,5 @@
-//! The `ottla` command line. Each subcommand has its own module in `commands`, except `bench` and
-//! `chaos`.
+//! The `ottla` command line. Each subcommand has its own module in `local` or in the crate
+//! `commands`, except `bench` and `chaos`, which are crates.
 //!
 //! ```text
 //!   tour         a self-checking demonstration on this machine
@@ -41,10 +41,8 @@
 //! access the cluster only through its HTTP API ([`client`]), print through [`output`], and return
 //! an [`Exit`] or a [`Failure`].
 
-mod bench;
-mod chaos;
-pub mod cli;
-mod commands;
+mod arguments;
+mod local;
 
 use clap::{Args, Parser, Subcommand};
 use cli::exit::Exit;
@@ -54,9 +52,9 @@ use cli::stop::or_interrupt;
 use client::Client;
 use commands::backup::BackupCommand;
 use commands::connection::ConnectionArgs;
-use commands::recover::RecoverCommand;
 use commands::security::SecurityCommand;
 use commands::topic;
+use local::recover::RecoverCommand;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -67,7 +65,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 /// A replicated, partitioned event log over HTTP.
 #[derive(Debug, Parser)]
 #[command(name = "ottla", version, about, after_help = Exit::HELP, propagate_version = true)]
-#[command(max_term_width = cli::help::WIDTH_MAX)]
+#[command(max_term_width = arguments::help::WIDTH_MAX)]
 pub struct Cli {
     #[command(flatten)]
     global: GlobalArgs,
@@ -127,11 +125,11 @@ enum Command {
     /// Run a local cluster until Ctrl-C, and kill, pause, isolate and restart its nodes
     Demo(commands::demo::DemoArgs),
     /// Run one temporary node for integration tests
-    Dev(Box<commands::dev::DevArgs>),
+    Dev(Box<local::dev::DevArgs>),
     /// Test a program under faults: kill leaders, drop responses, and report what it got wrong
     Chaos(Box<chaos::ChaosArgs>),
     /// Run one broker
-    Server(Box<commands::server::ServerArgs>),
+    Server(Box<local::server::ServerArgs>),
     /// Create, list, describe, alter and delete topics
     #[command(subcommand, alias = "topics")]
     Topic(topic::TopicCommand),
@@ -204,18 +202,18 @@ enum Command {
     Doctor(commands::doctor::DoctorArgs),
     /// Show the node that owns a data directory and the voters of each log, and verify that the
     /// data is readable
-    Inspect(commands::inspect::InspectArgs),
+    Inspect(local::inspect::InspectArgs),
     /// Examine the logs in a node's data directory
     #[command(subcommand)]
-    Log(commands::log::LogCommand),
+    Log(local::log::LogCommand),
     /// Measure the throughput, latency, failover time and resource usage of a cluster
     Bench(bench::BenchArgs),
     /// Generate alerting rules, a dashboard, deployment files, a config file or man pages
     #[command(subcommand)]
-    Generate(commands::generate::GenerateCommand),
+    Generate(local::generate::GenerateCommand),
     /// Print a shell completion script
     #[command(alias = "completion")]
-    Completions(commands::completions::CompletionsArgs),
+    Completions(local::completions::CompletionsArgs),
     /// Print the version
     Version,
 }
@@ -251,26 +249,26 @@ impl Cli {
     /// Parses the arguments of this process. For a help request or a usage error, prints the text
     /// and returns the exit code as the error.
     pub fn read() -> Result<Self, ExitCode> {
-        cli::args::parse()
+        arguments::parse()
     }
 
     /// Runs the parsed command and returns its exit code.
     pub async fn run(self) -> ExitCode {
         let Self { global, command } = self;
         if let Command::Server(args) = command {
-            let code = commands::server::run(*args).await;
+            let code = local::server::run(*args).await;
             output::log_queue::flush();
             return code;
         }
         if let Command::Dev(args) = command {
             let mut output = global.output();
-            let result = Box::pin(commands::dev::run(*args, global.timeout, &mut output)).await;
+            let result = Box::pin(local::dev::run(*args, global.timeout, &mut output)).await;
             output::log_queue::flush();
             return output.finish(result).into();
         }
         init_client_logging();
         if let Command::Chaos(args) = command {
-            return Box::pin(chaos::main(&args, global.output())).await;
+            return chaos::main(&args, global.output()).await;
         }
         let mut output = global.output();
         let is_search = matches!(command, Command::Search(_));
@@ -284,35 +282,33 @@ impl Cli {
 
 async fn run(command: Command, client: &Client, output: &mut Output) -> Result<Exit, Failure> {
     match command {
-        Command::Tour => Box::pin(commands::tour::run(output)).await,
+        Command::Tour => commands::tour::run(output).await,
         Command::Demo(args) => commands::demo::run(args, client, output).await,
         Command::Server(_) | Command::Dev(_) | Command::Chaos(_) | Command::Context(_) => {
             unreachable!("these commands need no client and were handled earlier")
         }
         Command::Topic(command) => or_interrupt(topic::run(command, client, output)).await,
-        Command::Produce(args) => Box::pin(commands::produce::run(*args, client, output)).await,
-        Command::Consume(args) => Box::pin(commands::consume::run(args, client, output)).await,
+        Command::Produce(args) => commands::produce::run(*args, client, output).await,
+        Command::Consume(args) => commands::consume::run(args, client, output).await,
         Command::Search(args) => or_interrupt(commands::search::run(args, client, output)).await,
-        Command::Key(command) => {
-            or_interrupt(Box::pin(commands::key::run(command, client, output))).await
-        }
+        Command::Key(command) => or_interrupt(commands::key::run(command, client, output)).await,
         Command::Group(command) => {
             or_interrupt(commands::group::run(command, client, output)).await
         }
         Command::Queue(command) => {
-            or_interrupt(Box::pin(commands::queue::run(command, client, output))).await
+            or_interrupt(commands::queue::run(command, client, output)).await
         }
         Command::Transaction(command) => {
             or_interrupt(commands::transaction::run(command, client, output)).await
         }
         Command::Schema(command) => {
-            or_interrupt(Box::pin(commands::schema::run(command, client, output))).await
+            or_interrupt(commands::schema::run(command, client, output)).await
         }
         Command::Cluster(command) => {
             or_interrupt(commands::cluster::run(command, client, output)).await
         }
         Command::Config(command) => {
-            or_interrupt(Box::pin(commands::config::run(command, client, output))).await
+            or_interrupt(commands::config::run(command, client, output)).await
         }
         Command::Top(args) => or_interrupt(commands::top::run(args, client, output)).await,
         Command::Events(args) => or_interrupt(commands::events::run(args, client, output)).await,
@@ -322,10 +318,10 @@ async fn run(command: Command, client: &Client, output: &mut Output) -> Result<E
         Command::Partition(command) => {
             or_interrupt(commands::partition::run(command, client, output)).await
         }
-        Command::Backup(command) => Box::pin(commands::backup::run(command, client, output)).await,
-        Command::Mirror(args) => Box::pin(commands::mirror::run(*args, client, output)).await,
+        Command::Backup(command) => commands::backup::run(command, client, output).await,
+        Command::Mirror(args) => commands::mirror::run(*args, client, output).await,
         Command::Recover(command) => {
-            or_interrupt(commands::recover::run(command, client, output)).await
+            or_interrupt(local::recover::run(command, client, output)).await
         }
         Command::Security(command) => {
             or_interrupt(commands::security::run(command, client, output)).await
@@ -342,12 +338,14 @@ async fn run(command: Command, client: &Client, output: &mut Output) -> Result<E
         Command::Quota(command) => {
             or_interrupt(commands::quota::run(command, client, output)).await
         }
-        Command::Doctor(args) => or_interrupt(commands::doctor::run(&args, client, output)).await,
-        Command::Inspect(args) => commands::inspect::run(&args, output),
-        Command::Log(command) => commands::log::run(command, output),
+        Command::Doctor(args) => {
+            or_interrupt(commands::doctor::run(&args, arguments::parse_again, client, output)).await
+        }
+        Command::Inspect(args) => local::inspect::run(&args, output),
+        Command::Log(command) => local::log::run(command, output),
         Command::Bench(args) => bench::run(args, client, output).await,
-        Command::Generate(command) => commands::generate::run(&command, output),
-        Command::Completions(args) => commands::completions::run(&args, output),
+        Command::Generate(command) => local::generate::run(&command, output),
+        Command::Completions(args) => local::completions::run(&args, output),
         Command::Version => commands::version::run(output),
     }
 }

@@ -295,7 +295,6 @@ impl BrokerComponents {
         let reconciler = Reconciler {
             router: router(),
             replicas: replicas(),
-            cluster: cluster(),
             membership: membership(),
             groups,
             transactions,

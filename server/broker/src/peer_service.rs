@@ -306,7 +306,7 @@ pub struct RawPeerCall<'a> {
 
 /// The conditions under which a decoded call runs.
 #[derive(Clone, Copy)]
-pub(crate) struct Terms {
+pub struct Terms {
     permit: Option<Permit>,
     deadline: Instant,
 }

@@ -1,6 +1,6 @@
 //! The part of the health report that is about tiered storage.
 //!
-//! It is not part of `Cluster::health_report`, because replicas must be balanced and brokers
+//! It is not part of `Health::health_report`, because replicas must be balanced and brokers
 //! stopped while a bucket is down.
 
 use protocol::api::{HealthProblemKind, HealthReport};

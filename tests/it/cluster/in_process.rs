@@ -442,15 +442,15 @@ async fn a_restarted_node_reports_health_only_with_current_metadata() {
     for _ in 0..10 {
         cluster.stop_node(0).await;
         cluster.start_node(0).await;
-        let node = cluster.broker(0).cluster();
+        let health = cluster.broker(0).health();
         // A pause between the polls would usually miss the time before the node has caught up.
         let healthy = async {
-            while !node.replication_health().await.healthy {
+            while !health.replication_health().await.healthy {
                 tokio::task::yield_now().await;
             }
         };
         timeout(DEADLINE, healthy).await.expect("the node becomes healthy");
-        node.check_caught_up().unwrap();
+        cluster.broker(0).cluster().check_caught_up().unwrap();
     }
     cluster.stop().await;
 }

@@ -53,7 +53,7 @@ impl World {
             copy_tree(&snapshots.path().join(node.id.to_string()), &node.data);
         }
         nodes.clone().for_each(|node| self.source.cluster.start_node(node));
-        eventually("the clone is ready", async || self.source.census.describe(ARCHIVE.0).await)
+        eventually("the clone is ready", async || self.source.cluster.describe(ARCHIVE.0).await)
             .await;
         self.call(&format!("DELETE topics/{}?accept_loss=true", ARCHIVE.0), Value::Null).await;
         sleep(SEVERAL_SWEEPS).await;

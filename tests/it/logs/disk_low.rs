@@ -75,7 +75,7 @@ async fn a_followers_low_disk_starts_retention_within_the_active_segment() {
     let mut start = 0;
     for _ in 0..2 {
         start = eventually("the log is trimmed", async || {
-            let view = site.census.describe("t").await?["partitions"][0].take();
+            let view = site.cluster.describe("t").await?["partitions"][0].take();
             let (first, end) =
                 (view["log_start_offset"].as_u64()?, view["high_watermark"].as_u64()?);
             assert!(first == 0 || end - first >= RETAINED_RECORDS, "{view}");

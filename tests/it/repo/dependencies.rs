@@ -19,6 +19,7 @@ fn crates_do_not_use_forbidden_dependencies() {
         ("tools/testbed/src", &["protocol::", "storage::", "raft::", "client::", "server::"]),
         ("server", &["openraft::", "sled::"]),
         ("src", &["openraft::", "sled::"]),
+        ("tools", &["openraft::", "sled::"]),
     ];
     for (dir, crates) in forbidden {
         for source in sources(&[dir]) {
@@ -55,14 +56,21 @@ fn the_rest_proxy_dialects_do_not_import_the_native_one() {
 
 #[test]
 fn only_the_codec_uses_bincode() {
-    let violations: Vec<String> =
-        sources(&["src", "server", "protocol/src", "client/src", "raft/src", "storage/src"])
-            .iter()
-            .filter(|source| source.path != Path::new("storage/src/codec.rs"))
-            .flat_map(|source| source.code().map(move |(line, text)| (source, line, text)))
-            .filter(|(_, _, text)| text.contains("bincode::"))
-            .map(|(source, line, _)| format!("{}:{line}", source.path.display()))
-            .collect();
+    let violations: Vec<String> = sources(&[
+        "src",
+        "tools",
+        "server",
+        "protocol/src",
+        "client/src",
+        "raft/src",
+        "storage/src",
+    ])
+    .iter()
+    .filter(|source| source.path != Path::new("storage/src/codec.rs"))
+    .flat_map(|source| source.code().map(move |(line, text)| (source, line, text)))
+    .filter(|(_, _, text)| text.contains("bincode::"))
+    .map(|(source, line, _)| format!("{}:{line}", source.path.display()))
+    .collect();
     assert_no_violations(&violations, "bincode outside storage/src/codec.rs");
 }
 
@@ -76,13 +84,13 @@ fn only_the_platform_layers_use_proc_and_sys() {
         "storage/src/commit/delay.rs",
         // Other systems refuse to isolate a node, and have no network namespaces.
         "tools/testbed/src/owner.rs",
-        "src/commands/demo/control/socket.rs",
+        "tools/commands/src/demo/control/socket.rs",
         // Other systems adopt no orphans, so only the process group is killed there.
-        "src/chaos/supervisor.rs",
+        "tools/chaos/src/supervisor.rs",
     ]
     .map(Path::new);
     let violations: Vec<String> =
-        sources(&["src", "server", "client/src", "raft/src", "storage/src", "tools/testbed/src"])
+        sources(&["src", "server", "client/src", "raft/src", "storage/src", "tools"])
             .iter()
             .filter(|source| !allowed.contains(&source.path.as_path()))
             .flat_map(|source| source.code().map(move |(line, text)| (source, line, text)))

@@ -13,27 +13,35 @@ const EXEMPT_LINES: &[&str] = &["\"/proc/", "\"/sys/", "stdin().is_terminal()"];
 /// The sources that may read directly, by the start of their path, each with what it reads.
 const EXEMPT_SOURCES: &[(&str, &str)] = &[
     ("protocol/schema/src/avro/resolve.rs", "a text in memory, without its comments"),
-    ("server/broker/src/monitor/history/file.rs", "the events that the node wrote"),
+    ("server/admin/src/monitor/history/file.rs", "the events that the node wrote"),
     ("server/core/src/process", "the kernel's statistics"),
     ("server/core/src/security/folder/files.rs", "nothing; it syncs a directory"),
-    ("src/chaos/supervisor.rs", "the kernel's table of processes"),
-    ("src/cli/input.rs", "standard input, which it passes to `protocol::text`"),
-    ("src/cli/output.rs", "the answer to a prompt"),
-    ("src/commands/demo/plan.rs", "the state that the demo wrote"),
-    ("src/commands/offline.rs", "a data directory"),
-    ("src/commands/produce/read/stream.rs", "records, which may not fit in memory"),
-    ("src/commands/server/pod/volume.rs", "nothing; it syncs a directory"),
+    ("tools/chaos/src/supervisor.rs", "the kernel's table of processes"),
+    ("tools/cli/src/input.rs", "standard input, which it passes to `protocol::text`"),
+    ("tools/cli/src/output.rs", "the answer to a prompt"),
+    ("tools/commands/src/demo/plan.rs", "the state that the demo wrote"),
+    ("src/local/offline.rs", "a data directory"),
+    ("tools/commands/src/produce/read/stream.rs", "records, which may not fit in memory"),
+    ("src/local/server/pod/volume.rs", "nothing; it syncs a directory"),
 ];
 
 /// The statement with which the server waits for its parent to exit. It discards what it reads.
-const PARENT_WATCH: (&str, &str) =
-    ("src/commands/server.rs", "let mut stdin = tokio::io::stdin();");
+const PARENT_WATCH: (&str, &str) = ("src/local/server.rs", "let mut stdin = tokio::io::stdin();");
 
 #[test]
 fn files_from_users_are_read_only_through_one_module() {
     let mut violations = Vec::new();
     let mut uses = 0;
-    for source in sources(&["src", "server", "client/src", "protocol/schema/src"]) {
+    for source in sources(&[
+        "src",
+        "tools/cli",
+        "tools/commands",
+        "tools/bench",
+        "tools/chaos",
+        "server",
+        "client/src",
+        "protocol/schema/src",
+    ]) {
         let path = source.path.to_str().unwrap();
         if path.ends_with("tests.rs")
             || EXEMPT_SOURCES.iter().any(|exempt| path.starts_with(exempt.0))

@@ -487,7 +487,7 @@ async fn denials_are_audited_and_no_secret_is_written_anywhere() {
     let audit = eventually("the audit file and topic have the same lines", async || {
         let lines =
             std::fs::read_to_string(&file).ok().filter(|text| text.contains("DELETE /v1/users"))?;
-        node.census.describe("__audit").await?;
+        node.cluster.describe("__audit").await?;
         let records = node.cluster.read_all(0, "__audit", 0).await;
         records.iter().map(|(_, line)| line).eq(lines.lines()).then_some(lines)
     })

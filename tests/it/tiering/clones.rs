@@ -45,7 +45,7 @@ impl Tiered {
 
 async fn start(copy: &mut Site) {
     copy.cluster.start_node(0);
-    eventually("the copy is ready", async || copy.census.describe("t").await).await;
+    eventually("the copy is ready", async || copy.cluster.describe("t").await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

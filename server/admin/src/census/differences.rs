@@ -45,7 +45,7 @@ pub(crate) type Distrusted = BTreeSet<(GroupId, NodeId)>;
 
 declare_call!(GetDistrusted => Distrusted, 197, Safe);
 
-plain_messages!(GetDifferences, GetDistrusted, Distrusted);
+plain_messages!(GetDifferences, GetDistrusted);
 
 impl DifferenceReport {
     pub(crate) fn view(&self, image: &Image) -> DifferingReplicas {

@@ -1,6 +1,6 @@
 //! Fresh evidence of which brokers are up, for decisions that must not rely on cached liveness.
 //!
-//! [`Cluster::is_alive`] can be almost two seconds old. A [`Survey`] contains only responses to
+//! `Liveness::is_alive` can be almost two seconds old. A [`Survey`] contains only responses to
 //! requests that were sent after it began.
 
 use super::Census;

@@ -188,6 +188,7 @@ fn describe_brokers(brokers: &BTreeSet<NodeId>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use server_broker::cluster::listeners::ALIAS_MARK;
 
     #[test]
     fn a_difference_names_the_setting_the_brokers_and_their_values() {

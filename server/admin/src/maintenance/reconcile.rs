@@ -6,7 +6,6 @@ use crate::membership::Membership;
 use futures::StreamExt;
 use futures::stream;
 use raft::{GroupId, GroupSpec};
-use server_broker::cluster::Cluster;
 use server_broker::groups::ConsumerGroups;
 use server_broker::replicas::Replicas;
 use server_broker::routing::Router;
@@ -30,7 +29,6 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(5);
 pub(crate) struct Reconciler {
     pub(crate) router: Arc<Router>,
     pub(crate) replicas: Arc<Replicas>,
-    pub(crate) cluster: Arc<Cluster>,
     pub(crate) membership: Arc<Membership>,
     pub(crate) groups: Arc<ConsumerGroups>,
     pub(crate) transactions: Arc<Transactions>,

@@ -1,7 +1,7 @@
 //! Inter-broker calls that collect monitoring data.
 
 use super::history::{Report, Selection};
-use protocol::api::{ActivitySample, EventView, LagSample, NodeActivity};
+use protocol::api::{ActivitySample, LagSample, NodeActivity};
 use serde::{Deserialize, Serialize};
 use server_broker::routing::{declare_call, plain_messages};
 
@@ -31,4 +31,4 @@ pub(crate) struct GetSavedSamples;
 
 declare_call!(GetSavedSamples => Vec<ActivitySample>, 248, Safe);
 
-plain_messages!(GetEventHistory, GetSavedSamples, GetActivity, NodeActivity, GetLagHistory);
+plain_messages!(GetEventHistory, GetSavedSamples, GetActivity, GetLagHistory);

@@ -115,7 +115,7 @@ impl Line {
 
 impl AuditLog {
     /// Starts a task for each sink.
-    pub fn start(sinks: impl Iterator<Item = Sink>, tasks: &Tasks) -> Self {
+    pub(super) fn start(sinks: impl Iterator<Item = Sink>, tasks: &Tasks) -> Self {
         let start_sink = |sink| {
             let (lines, receiver) = mpsc::channel(QUEUE_MAX);
             let unwritten = Arc::default();
@@ -131,7 +131,7 @@ impl AuditLog {
         !self.0.is_empty()
     }
 
-    pub fn record(
+    pub(super) fn record(
         &self,
         user: &UserName,
         from: IpAddr,
@@ -156,7 +156,7 @@ impl AuditLog {
 
     /// Waits for the queued lines before the node stops. Logs the number of unwritten ones, because
     /// no later line will count them.
-    pub async fn flush(&self) {
+    pub(super) async fn flush(&self) {
         let deadline = Instant::now() + FLUSH_TIMEOUT;
         for Queue { sink, unwritten, .. } in &self.0 {
             let mut pending = unwritten.pending.subscribe();

@@ -42,7 +42,7 @@ pub(super) struct Logins {
 }
 
 impl Logins {
-    pub fn new() -> Self {
+    pub(super) fn new() -> Self {
         let processors = available_parallelism().map_or(1, usize::from);
         Self {
             key: rand::random(),
@@ -57,7 +57,7 @@ impl Logins {
         Verifier::decoy(mechanism, &self.key, name)
     }
 
-    pub async fn check(
+    pub(super) async fn check(
         &self,
         table: &AccessTable,
         name: &str,

@@ -94,12 +94,12 @@ pub fn is_secure_url(address: &str) -> bool {
 }
 
 impl Provider {
-    pub fn new(expected: ExpectedClaims) -> Self {
+    pub(super) fn new(expected: ExpectedClaims) -> Self {
         Self { expected, keys: Arc::default(), fetches: Arc::default() }
     }
 
     /// Verifies a token, and fetches the keys again if it names an unknown one.
-    pub async fn check(&self, token: &str) -> Result<VerifiedToken, TokenError> {
+    pub(super) async fn check(&self, token: &str) -> Result<VerifiedToken, TokenError> {
         let check = || {
             let now = Timestamp::now().as_second();
             jwt::check(token, &self.keys.read(), &self.expected, now)

@@ -10,7 +10,7 @@ use server_core::security::{Rule, Token, TokenHash, UserName};
 
 /// One change to authentication or access control.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum AccessChange {
+pub enum AccessChange {
     /// Creates, updates or deletes a user.
     SetUser {
         /// The name of the user to set or remove.

@@ -12,7 +12,7 @@ use raft::NodeId;
 use server_core::metadata::{Image, Listeners};
 
 /// No configured name has this suffix, because a name cannot contain a space.
-const ALIAS_MARK: &str = " (alias)";
+pub const ALIAS_MARK: &str = " (alias)";
 
 impl Cluster {
     /// Returns the address of `broker` for the clients of this node's listener `name`.

@@ -26,7 +26,7 @@ pub(crate) type QueueOffsets = BTreeMap<Uuid, BTreeMap<u32, u64>>;
 
 /// A change to one queue, which takes effect as a whole or not at all.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct QueueChange {
+pub struct QueueChange {
     pub name: String,
     /// Whether the queue is created if it does not exist.
     pub(crate) creates: bool,

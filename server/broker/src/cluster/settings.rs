@@ -154,7 +154,7 @@ pub fn check_partitions(image: &Image, name: &TopicName, partitions: u32) -> Res
 }
 
 /// Returns every topic setting with its effective value, and with the value that a reset gives.
-pub fn setting_views(
+pub(super) fn setting_views(
     settings: &Settings,
     cluster_defaults: &BTreeMap<String, String>,
 ) -> Vec<SettingView> {

@@ -27,7 +27,7 @@ pub struct GetRounds {
 
 /// The last report of each session, and the number of rounds that it has begun.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct SessionRounds(BTreeMap<Uuid, (MirrorRound, u64)>);
+pub struct SessionRounds(BTreeMap<Uuid, (MirrorRound, u64)>);
 
 declare_call!(ReportRound => (), 114, Safe);
 declare_call!(GetRounds => SessionRounds, 115, Safe);

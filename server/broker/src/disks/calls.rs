@@ -6,7 +6,7 @@ use storage::{DiskSpace, DiskState};
 
 /// The disk usage of a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct DiskUsageReport {
+pub struct DiskUsageReport {
     pub state: DiskState,
     pub free: u64,
     pub total: u64,

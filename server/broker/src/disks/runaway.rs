@@ -86,15 +86,15 @@ impl TopicGrowth {
 
 /// The growth of the topics on a disk since it became low.
 #[derive(Debug, Default)]
-pub struct Growth(BTreeMap<Uuid, TopicGrowth>);
+pub(super) struct Growth(BTreeMap<Uuid, TopicGrowth>);
 
 impl Growth {
-    pub fn topics(&self) -> impl Iterator<Item = (Uuid, &TopicGrowth)> {
+    pub(super) fn topics(&self) -> impl Iterator<Item = (Uuid, &TopicGrowth)> {
         self.0.iter().map(|(id, topic)| (*id, topic))
     }
 
     /// Records the sizes of all topics on the disk, and updates the runaways.
-    pub fn record(&mut self, sizes: &BTreeMap<Uuid, TopicSize>, headroom: Headroom) {
+    pub(super) fn record(&mut self, sizes: &BTreeMap<Uuid, TopicSize>, headroom: Headroom) {
         let runaways = self.runaway_count();
         self.0.retain(|id, _| sizes.contains_key(id));
         for (id, size) in sizes {

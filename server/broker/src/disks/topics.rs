@@ -88,7 +88,7 @@ pub(super) struct LocalTopics {
 }
 
 #[derive(Debug, Clone)]
-pub struct Measurement {
+pub(super) struct Measurement {
     pub topics: Arc<DiskTopics>,
     /// The time of the first measurement since the disk became low.
     pub(super) low_since: Instant,
@@ -111,7 +111,7 @@ impl LocalTopics {
     }
 
     /// Measures the topics, or forgets them if the disk has ample space.
-    pub fn measure(&self, router: &Router, store: &Store) {
+    pub(super) fn measure(&self, router: &Router, store: &Store) {
         let Some(mut growth) = self.growth.try_lock() else { return };
         let space = store.space();
         if space.state == DiskState::Ample {

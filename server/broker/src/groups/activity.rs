@@ -19,14 +19,14 @@ pub(crate) struct GetGroupActivity(GroupName);
 
 /// The activity of a group in its partitions.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct GroupActivity {
+pub struct GroupActivity {
     pub polls: BTreeMap<TopicPartition, LastPoll>,
     pub trends: BTreeMap<GroupId, Trend>,
 }
 
 /// The last poll of a member with `delivery=server`.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) struct LastPoll {
+pub struct LastPoll {
     pub at_ms: i64,
     /// The next offset to deliver.
     pub position: Option<u64>,

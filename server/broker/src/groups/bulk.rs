@@ -34,7 +34,7 @@ pub struct CommitForward {
 /// The offsets of a coordinator, by group. Their size is bounded by that of the coordinator's
 /// state.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct ExportedOffsets(Vec<(GroupName, Vec<OffsetCommit>)>);
+pub struct ExportedOffsets(Vec<(GroupName, Vec<OffsetCommit>)>);
 
 plain_messages!(ExportOffsets, CommitForward, ExportedOffsets);
 

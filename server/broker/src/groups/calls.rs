@@ -179,7 +179,7 @@ pub struct ListGroups;
 
 /// The groups of a coordinator.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GroupList {
+pub struct GroupList {
     pub leader: NodeId,
     pub rows: Vec<GroupListingRow>,
 }
@@ -192,7 +192,7 @@ pub struct DescribeGroup {
 
 /// A group, and the coordinator's leader that described it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct DescribeGroupReply {
+pub struct DescribeGroupReply {
     pub leader: NodeId,
     pub group: GroupSnapshot,
 }
@@ -221,7 +221,7 @@ pub struct BeginPoll {
 
 /// The partitions and positions that a poll should read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BeginPollReply {
+pub struct BeginPollReply {
     /// The member's current assignment.
     pub assignment: MemberAssignment,
     /// The position in each assigned partition.

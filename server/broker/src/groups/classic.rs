@@ -84,7 +84,7 @@ pub(super) fn member_topics(member: &ClassicMember, group: &ClassicGroup) -> Vec
 }
 
 impl ClassicGroups {
-    pub fn new(committed: GroupsReader, rebalance_delay: Duration) -> Self {
+    pub(super) fn new(committed: GroupsReader, rebalance_delay: Duration) -> Self {
         Self {
             committed,
             first_delay: rebalance_delay + METADATA_DELAY,
@@ -95,7 +95,7 @@ impl ClassicGroups {
 
     /// Returns a counter that increases whenever a group changes its rebalance phase, to wake
     /// waiting requests.
-    pub fn changes(&self) -> watch::Receiver<u64> {
+    pub(super) fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
 
@@ -135,7 +135,7 @@ impl ClassicGroups {
     }
 
     /// Records that the coordinator could serve its members at `now`.
-    pub fn confirm(&self, term: u64, now: Instant) {
+    pub(super) fn confirm(&self, term: u64, now: Instant) {
         self.leader_state(term).clock.confirm(now);
     }
 
@@ -191,7 +191,7 @@ impl ClassicGroups {
 
     /// Returns the names of the classic groups that have members, including those that are not
     /// replicated yet.
-    pub fn names(&self) -> BTreeSet<GroupName> {
+    pub(super) fn names(&self) -> BTreeSet<GroupName> {
         let state = self.leader_state.lock();
         let mut names: BTreeSet<GroupName> = state.groups.keys().cloned().collect();
         drop(state);

@@ -47,7 +47,7 @@ const TIMER_COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of timer-driven commands that are proposed concurrently.
 const COMMANDS_IN_FLIGHT_MAX: usize = 16;
 /// The delay before a failed command is retried.
-pub const RETRY_BACKOFF: Duration = Duration::from_millis(250);
+pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 
 /// The replica of one coordinator.
 pub struct Coordinator {
@@ -194,7 +194,7 @@ impl Coordinator {
 }
 
 /// Returns the current time in milliseconds since the Unix epoch.
-pub fn now_ms() -> i64 {
+pub(super) fn now_ms() -> i64 {
     Timestamp::now().as_millisecond()
 }
 
@@ -217,7 +217,7 @@ impl CoordinatorContext<'_> {
 
     /// Confirms that this node still leads the coordinator and has applied everything that was
     /// committed before the call.
-    pub async fn confirm_leadership(&self) -> Result<u64, NotServed> {
+    pub(super) async fn confirm_leadership(&self) -> Result<u64, NotServed> {
         let term = self.leader_term()?;
         let _stage = stages::begin(Stage::Confirm, Some(self.coordinator.group.id()));
         match self.coordinator.group.linearize(self.deadline).await {
@@ -232,7 +232,7 @@ impl CoordinatorContext<'_> {
 
     /// Proposes a command and returns its result. If the coordinator is full, evicts empty groups
     /// without offsets and retries.
-    pub async fn execute(&self, command: &Command) -> Result<Applied, NotServed> {
+    pub(super) async fn execute(&self, command: &Command) -> Result<Applied, NotServed> {
         self.execute_entry(|| self.propose(command)).await
     }
 
@@ -273,7 +273,7 @@ impl CoordinatorContext<'_> {
     }
 
     /// Proposes an encoded command once.
-    pub async fn propose_entry(
+    pub(super) async fn propose_entry(
         &self,
         command: Vec<u8>,
         ordered: Option<Ordered>,

@@ -33,7 +33,7 @@ const LOOKUPS_IN_FLIGHT_MAX: usize = 16;
 
 /// The summary of a group that its coordinator reports for listings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct GroupListingRow {
+pub struct GroupListingRow {
     name: GroupName,
     state: GroupState,
     members: u32,
@@ -43,7 +43,7 @@ pub(crate) struct GroupListingRow {
 
 /// The full state of a group, as reported by its coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct GroupSnapshot {
+pub struct GroupSnapshot {
     row: GroupListingRow,
     now: CurrentGroup,
     pub offsets: Vec<(TopicPartition, Committed)>,

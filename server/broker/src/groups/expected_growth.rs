@@ -12,7 +12,7 @@ const GROWTH_TIME_MAX: Duration = Duration::from_mins(10);
 pub(super) struct ExpectedGrowth(Option<(u64, Instant)>);
 
 impl ExpectedGrowth {
-    pub fn expect(&mut self, term: u64, now: Instant) {
+    pub(super) fn expect(&mut self, term: u64, now: Instant) {
         self.0 = Some((term, now));
     }
 

@@ -24,7 +24,7 @@ pub struct GetPartitionCommits {
 
 /// The commits of a coordinator. Their size is bounded by that of its state.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct PartitionCommits(Commits);
+pub struct PartitionCommits(Commits);
 
 plain_messages!(GetPartitionCommits, PartitionCommits);
 

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 /// The offsets that a transaction commits for one group.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct TransactionOffsets {
+pub struct TransactionOffsets {
     pub group: GroupName,
     /// The committer to check against the group's members, if any.
     by: Option<Committer>,

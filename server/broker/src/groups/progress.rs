@@ -27,7 +27,7 @@ pub struct GroupProgress {
 }
 
 /// The progress of a consumer group in one partition.
-pub(crate) struct PartitionProgress {
+pub struct PartitionProgress {
     pub at: TopicPartition,
     /// The partition's Raft group, which differs from that of an earlier topic of the same name.
     pub log: GroupId,

@@ -139,7 +139,7 @@ impl Receipts {
     }
 
     /// Returns the estimated memory use of the receipts.
-    pub fn memory(&self) -> MemoryPart {
+    pub(super) fn memory(&self) -> MemoryPart {
         let receipts = self.0.lock();
         let count = receipts.young.len() + receipts.old.len();
         MemoryPart::new("poll_receipts", count * RECEIPT_BYTES, RECEIPTS_MAX * RECEIPT_BYTES)

@@ -43,7 +43,7 @@ pub(crate) struct Indexer {
 
 impl Indexer {
     /// Runs for the lifetime of the broker.
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         let indexes = &self.replicas.key_indexes;
         let mut images = self.router.images();
         images.mark_changed();

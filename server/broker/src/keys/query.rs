@@ -38,7 +38,10 @@ pub(super) struct TopicQuery<'a> {
 impl TopicQuery<'_> {
     /// Returns the page of each partition. Except for [`Lookup::Leader`], the pages and this node's
     /// metadata then reflect all that was committed before this call.
-    pub async fn run(&self, partitions: &[PartitionId]) -> Result<BTreeMap<u32, KeyPage>, Error> {
+    pub(super) async fn run(
+        &self,
+        partitions: &[PartitionId],
+    ) -> Result<BTreeMap<u32, KeyPage>, Error> {
         let router = &self.keys.router;
         let image = router.image();
         let mut placed = Vec::with_capacity(partitions.len());

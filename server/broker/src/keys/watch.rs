@@ -61,7 +61,7 @@ struct Subscriber {
 }
 
 /// One stream's subscription, which ends on drop.
-pub struct Subscription {
+pub(super) struct Subscription {
     topic: Arc<TopicWatch>,
     id: u64,
     selector: KeySelector,
@@ -78,7 +78,7 @@ pub(super) struct Watched {
 }
 
 impl Watches {
-    pub fn new(replicas: Arc<Replicas>, tasks: Tasks) -> Self {
+    pub(super) fn new(replicas: Arc<Replicas>, tasks: Tasks) -> Self {
         Self { replicas, tasks, topics: Mutex::default() }
     }
 
@@ -108,7 +108,7 @@ impl Watches {
 
     /// Returns the state of a partition's watch for a stream that has reached `position`. If the
     /// partition has no watch, one starts at `start`.
-    pub fn observe(
+    pub(super) fn observe(
         &self,
         subscription: &Subscription,
         partition: u32,

@@ -15,7 +15,7 @@ pub enum Position {
 
 /// Where a member has said that it starts in a partition without a committed offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Policy {
+pub enum Policy {
     /// `earliest` or `none`: it skips no record.
     First,
     Latest,
@@ -25,7 +25,7 @@ pub(crate) enum Policy {
 
 /// Where else the group has committed offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Commits {
+pub enum Commits {
     Nowhere,
     InThisTopic,
     InOtherTopicsOnly,
@@ -42,7 +42,7 @@ pub enum ReadStart {
 
 /// The offset from which records are lag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LagStart {
+pub enum LagStart {
     /// This offset, or the log start offset if that is higher.
     At(u64),
     /// The group does not mean to read any of the records.

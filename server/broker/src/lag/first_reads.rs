@@ -87,7 +87,7 @@ pub(super) struct FirstRead {
 pub(super) struct FirstReads(VecDeque<(Key, Instant, u64)>);
 
 impl FirstReads {
-    pub fn record(&mut self, key: Key, offset: u64) {
+    pub(super) fn record(&mut self, key: Key, offset: u64) {
         if self.0.len() >= FIRST_READS_MAX {
             self.0.pop_front();
         }
@@ -98,7 +98,7 @@ impl FirstReads {
         self.0.drain(..self.0.partition_point(|(_, at, _)| at.elapsed() > FIRST_READ_AGE_MAX));
     }
 
-    pub fn find(&self, keys: &BTreeSet<Key>) -> Vec<(Key, FirstRead)> {
+    pub(super) fn find(&self, keys: &BTreeSet<Key>) -> Vec<(Key, FirstRead)> {
         let now = Instant::now();
         let found = self.0.iter().filter(|(key, ..)| keys.contains(key));
         found.map(|&(key, at, offset)| (key, FirstRead { age: now - at, offset })).collect()
@@ -137,7 +137,7 @@ impl ConnectionReads {
 ///
 /// Consumers of several groups may share a host and a client id. If they start together, the
 /// highest offset counts for all of them, so that none is charged with records that it has skipped.
-pub fn first_offset(lookups: &[FirstRead], fetches: &[FirstRead]) -> Option<u64> {
+pub(super) fn first_offset(lookups: &[FirstRead], fetches: &[FirstRead]) -> Option<u64> {
     let fetch_ages = || fetches.iter().map(|fetch| fetch.age);
     let latest_fetch = fetch_ages().min()?;
     let lookup_ages = lookups.iter().map(|lookup| lookup.age.saturating_add(AGE_TOLERANCE));

@@ -27,7 +27,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct GetFirstReads(BTreeSet<Key>);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct KnownReads {
+pub struct KnownReads {
     reads: Vec<(Key, FirstRead)>,
     starts: Vec<(Key, ReadStart)>,
 }

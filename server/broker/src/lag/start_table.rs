@@ -28,7 +28,7 @@ pub(super) struct StartTable {
 
 impl StartTable {
     /// Reads the table. Other brokers have copies, so an unreadable one does not stop the node.
-    pub fn open(state: State) -> Self {
+    pub(super) fn open(state: State) -> Self {
         let entries = read_rows(&state).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read the start offsets of consumers");
             BTreeMap::new()
@@ -36,12 +36,12 @@ impl StartTable {
         Self { state, entries: Mutex::new(entries), writing: tokio::sync::Mutex::default() }
     }
 
-    pub fn get(&self, key: Key) -> Option<ReadStart> {
+    pub(super) fn get(&self, key: Key) -> Option<ReadStart> {
         self.entries.lock().get(&key).map(|(start, _)| *start)
     }
 
     /// Adds or confirms `starts`, and drops the entries that have expired.
-    pub async fn merge(&self, starts: &[(Key, ReadStart)]) {
+    pub(super) async fn merge(&self, starts: &[(Key, ReadStart)]) {
         let _writing = self.writing.lock().await;
         let changes = self.apply(starts);
         if changes.is_empty() {

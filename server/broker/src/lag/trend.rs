@@ -30,7 +30,7 @@ pub struct Reading {
 
 /// What the samples of one group and partition have shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Trend {
+pub struct Trend {
     baseline: Reading,
     next_baseline: Reading,
     /// The first of the latest samples that all have lag and the same start.
@@ -55,7 +55,7 @@ impl Trend {
 
 /// The trends of the groups that this node coordinates, by the Raft group of the partition.
 #[derive(Debug, Default)]
-pub(crate) struct Trends(BTreeMap<GroupName, BTreeMap<GroupId, Trend>>);
+pub struct Trends(BTreeMap<GroupName, BTreeMap<GroupId, Trend>>);
 
 impl Trends {
     /// Adds a round of samples, and forgets the trends that it lacks.
@@ -94,7 +94,7 @@ impl Symptoms {
         (stalled.start == self.now.start && self.now.records > 0).then_some(stalled.at_ms)
     }
 
-    pub fn progress(&self) -> LagProgress {
+    pub(crate) fn progress(&self) -> LagProgress {
         let Self { now, has_member, .. } = *self;
         let age = |ms: i64| now.at_ms.saturating_sub(ms);
         let is_stalled = self.stalled_since_ms().is_some_and(|ms| age(ms) >= STUCK_MS);

@@ -23,7 +23,7 @@ pub(crate) struct Clocks(Mutex<BTreeMap<NodeId, (Instant, i64)>>);
 impl Clocks {
     /// Records the clock reading `ms` from a broker's response to a request that was sent at
     /// `sent_at`.
-    pub fn record(&self, broker: NodeId, sent_at: Instant, ms: i64) {
+    pub(super) fn record(&self, broker: NodeId, sent_at: Instant, ms: i64) {
         // Assume that the broker read its clock halfway through the round trip.
         let read_at = sent_at + sent_at.elapsed() / 2;
         self.0.lock().insert(broker, (read_at, ms));

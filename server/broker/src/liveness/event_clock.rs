@@ -21,7 +21,7 @@ fn extrapolate(&(at, ms): &(Instant, i64)) -> i64 {
 impl EventClock {
     /// Records that a broker read `ms` after `sent_at`. The estimate starts at the local clock, and
     /// moves only as far as a reading requires.
-    pub fn record(&self, broker: NodeId, sent_at: Instant, ms: i64, local_ms: i64) {
+    pub(super) fn record(&self, broker: NodeId, sent_at: Instant, ms: i64, local_ms: i64) {
         let mut estimates = self.0.lock();
         let previous = estimates.get(&broker).map_or(local_ms, extrapolate);
         let estimate = previous.clamp(ms, extrapolate(&(sent_at, ms)));
@@ -34,7 +34,7 @@ impl EventClock {
 
     /// Returns the median of the local clock and those of `peers`, and forgets all others. An
     /// unread clock counts as equal to the local one.
-    pub fn now_ms(&self, peers: &[NodeId], local_ms: i64) -> i64 {
+    pub(super) fn now_ms(&self, peers: &[NodeId], local_ms: i64) -> i64 {
         let mut estimates = self.0.lock();
         estimates.retain(|broker, _| peers.contains(broker));
         let mut times: Vec<i64> = estimates.values().map(extrapolate).collect();

@@ -58,7 +58,7 @@ pub struct Liveness {
 
 /// The results of polling the other brokers.
 #[derive(Debug, Default)]
-pub(crate) struct Polls(Mutex<LivenessPollState>);
+pub struct Polls(Mutex<LivenessPollState>);
 
 #[derive(Debug)]
 struct LivenessPollState {

@@ -26,7 +26,7 @@ pub struct Acquire {
 
 /// The records that a broker has locked, and what is left of the limits.
 #[derive(Debug)]
-pub(crate) struct AcquireReply {
+pub struct AcquireReply {
     /// Whether the broker leads any of the partitions.
     pub is_leader: bool,
     /// Whether some of those failed.
@@ -154,12 +154,9 @@ pub struct Redrive {
 
 /// The number of records that a redrive has queued.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Redriven(pub u64);
+pub struct Redriven(pub u64);
 
 declare_call!(Redrive => Redriven, 99, NonIdempotent);
-
-/// The state of partitions, each with the id of its queue.
-pub(super) type QueueStats = Vec<(u64, QueuePartitionView)>;
 
 /// Requests the state of the queue partitions that a broker leads.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -196,7 +193,7 @@ pub struct ExportProgress {
 
 /// An encoded progress.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Exported(#[serde(with = "serde_bytes")] pub Vec<u8>);
+pub struct Exported(#[serde(with = "serde_bytes")] pub Vec<u8>);
 
 declare_call!(ExportProgress => Exported, 103, Safe);
 
@@ -274,7 +271,7 @@ pub struct GetSchedules {
 
 /// The schedule of a queue in one partition.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct ScheduleStatus {
+pub struct ScheduleStatus {
     pub queue: String,
     pub topic: String,
     pub(super) next_due_ms: Option<i64>,
@@ -284,4 +281,4 @@ pub(crate) struct ScheduleStatus {
 
 declare_call!(GetSchedules => Vec<ScheduleStatus>, 109, Safe);
 
-plain_messages!(ListJobs, MarkJobs, BTreeMap<u64, JobStatus>, CountAtRisk, JobsAtRisk, GetSchedules, GetQueueDetails, ListDead, ExportProgress, Exported, ImportProgress, Acquire, AwaitRecords, Settle, Redrive, Redriven, QueueStats);
+plain_messages!(ListJobs, MarkJobs, BTreeMap<u64, JobStatus>, CountAtRisk, JobsAtRisk, GetSchedules, GetQueueDetails, ListDead, ExportProgress, Exported, ImportProgress, Acquire, AwaitRecords, Settle, Redrive, Redriven);

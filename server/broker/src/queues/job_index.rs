@@ -67,7 +67,7 @@ impl JobIndex {
     }
 
     /// Adds the jobs among `offsets`, if the node's budget allows it.
-    pub fn keep(
+    pub(super) fn keep(
         &mut self,
         offsets: Range<u64>,
         mut jobs: Vec<IndexedJob>,

@@ -26,7 +26,7 @@ pub(super) enum Omission {
 }
 
 impl Omission {
-    pub fn as_str(self) -> &'static str {
+    pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Disabled => "disabled",
             Self::Removed => "removed",
@@ -56,7 +56,7 @@ impl Letter {
 
     /// Encodes the letter, or returns `None` if no batch can hold it. This may take long for a
     /// large record.
-    pub fn encode(&self) -> Option<RecordBatch> {
+    pub(super) fn encode(&self) -> Option<RecordBatch> {
         let record = self.record.as_ref().ok();
         let decoded = record.map(|it| it.record.decode());
         let own: Vec<_> =

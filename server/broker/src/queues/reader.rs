@@ -37,7 +37,7 @@ pub(super) const DECOMPRESSIONS_MAX: usize = 4;
 
 /// A record with its place in the log.
 #[derive(Clone)]
-pub(super) struct LogRecord {
+pub struct LogRecord {
     pub offset: u64,
     pub record: EncodedRecord,
     pub batch: Arc<RecordBatch>,
@@ -69,7 +69,7 @@ pub(super) struct LogRead<'a> {
 
 impl<'a> LogRead<'a> {
     /// Reads about `bytes` from an offset, which must be below the last stable offset.
-    pub async fn read(
+    pub(super) async fn read(
         queues: &'a Queues,
         target: &'a Target,
         from: u64,
@@ -97,7 +97,7 @@ impl<'a> LogRead<'a> {
     }
 
     /// Returns what `select` makes of the records from the start of the read on.
-    pub async fn select<T: Send + 'static>(
+    pub(super) async fn select<T: Send + 'static>(
         self,
         select: impl Fn(u64, &RecordRef<'_>) -> Option<T> + Send + 'static,
     ) -> Result<Vec<T>, NotServed> {
@@ -147,7 +147,7 @@ impl<'a> LogRead<'a> {
 }
 
 /// All committed records in a range of offsets.
-pub(super) struct Chunk {
+pub struct Chunk {
     pub offsets: Range<u64>,
     records: Vec<LogRecord>,
     /// The estimated memory use.
@@ -238,7 +238,7 @@ impl Chunk {
 
 /// The chunks of one queue in one partition, most recently used first.
 #[derive(Default)]
-pub(super) struct Reader {
+pub struct Reader {
     chunks: VecDeque<(Arc<Chunk>, OwnedSemaphorePermit)>,
     is_used: bool,
     pub(super) upcoming: Upcoming,

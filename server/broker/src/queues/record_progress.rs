@@ -21,7 +21,7 @@ pub struct GetRecordProgress {
 
 /// The progress by the name of the queue.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct ProgressByQueue(BTreeMap<String, RecordProgress>);
+pub struct ProgressByQueue(BTreeMap<String, RecordProgress>);
 
 plain_messages!(GetRecordProgress, ProgressByQueue);
 

@@ -42,16 +42,16 @@ struct RecordCopy {
 }
 
 impl Upcoming {
-    pub fn get(&self, offset: u64) -> Option<&RecordBatch> {
+    pub(super) fn get(&self, offset: u64) -> Option<&RecordBatch> {
         self.copies.get(&offset).map(|copy| &copy.batch)
     }
 
-    pub fn remove(&mut self, offset: u64) {
+    pub(super) fn remove(&mut self, offset: u64) {
         self.bytes -= self.copies.remove(&offset).map_or(0, |copy| copy.memory.num_permits());
     }
 
     /// Keeps as many copies as the budgets allow.
-    pub fn keep(&mut self, batches: Vec<RecordBatch>, budget: &Arc<Semaphore>) {
+    pub(super) fn keep(&mut self, batches: Vec<RecordBatch>, budget: &Arc<Semaphore>) {
         let size = |batch: &RecordBatch| batch.bytes().len() + COPY_BYTES;
         if let Some(mean) = batches.iter().map(size).sum::<usize>().checked_div(batches.len()) {
             if mean > 2 * self.copy_bytes {

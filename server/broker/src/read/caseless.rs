@@ -4,7 +4,7 @@
 use memchr::memmem;
 
 /// Folds the case of UTF-8 text, independently of any language. Invalid bytes stay as they are.
-pub fn fold(bytes: &[u8]) -> Vec<u8> {
+pub(super) fn fold(bytes: &[u8]) -> Vec<u8> {
     if bytes.is_ascii() {
         return bytes.to_ascii_lowercase();
     }

@@ -22,14 +22,17 @@ pub(crate) struct Gather<'a, F: Future> {
 }
 
 impl<'a, F: Future> Gather<'a, F> {
-    pub fn new(memory: &'a ReadMemory, bytes_max: usize, records_max: u64) -> Self {
+    pub(crate) fn new(memory: &'a ReadMemory, bytes_max: usize, records_max: u64) -> Self {
         let (room, records_left) = (bytes_max.max(1), records_max.max(1));
         Self { memory, running: FuturesOrdered::new(), room, records_left, largest: None }
     }
 
     /// Returns the next result, or `None` if the response is complete. `start` receives the
     /// remaining size, and returns the read of the next partition.
-    pub async fn next(&mut self, mut start: impl FnMut(usize) -> Option<F>) -> Option<F::Output> {
+    pub(crate) async fn next(
+        &mut self,
+        mut start: impl FnMut(usize) -> Option<F>,
+    ) -> Option<F::Output> {
         if self.room == 0 || self.records_left == 0 {
             return None;
         }
@@ -49,7 +52,7 @@ impl<'a, F: Future> Gather<'a, F> {
 
     /// Counts a result. Holes do not count, or the request could wait for records without having
     /// read every partition.
-    pub fn add(&mut self, fetched: &Fetched) {
+    pub(crate) fn add(&mut self, fetched: &Fetched) {
         let filled = fetched.batches.iter().filter(|batch| batch.record_count() > 0);
         let bytes = filled.map(|batch| batch.bytes().len()).sum();
         self.room = self.room.saturating_sub(bytes);

@@ -31,12 +31,12 @@ impl Decimal {
     }
 }
 
-pub fn is_number(json: &RawValue) -> bool {
+pub(super) fn is_number(json: &RawValue) -> bool {
     json.get().starts_with(|first: char| first == '-' || first.is_ascii_digit())
 }
 
 /// Returns whether two values are equal. It recurses as deep as the shallower one.
-pub fn is_same(a: &RawValue, b: &RawValue) -> bool {
+pub(super) fn is_same(a: &RawValue, b: &RawValue) -> bool {
     fn both<'a, T: serde::Deserialize<'a>>(a: &'a RawValue, b: &'a RawValue) -> Option<(T, T)> {
         serde_json::from_str(a.get()).ok().zip(serde_json::from_str(b.get()).ok())
     }

@@ -37,7 +37,7 @@ pub struct SkipRecords {
 
 /// The offset that [`SkipRecords`] has found.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Skipped(u64);
+pub struct Skipped(u64);
 
 declare_call!(CountRecords => Counted, 13, Safe);
 

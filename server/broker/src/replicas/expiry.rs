@@ -22,7 +22,7 @@ pub struct GetExpiryEnd {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ExpiryEnd(u64);
+pub struct ExpiryEnd(u64);
 
 declare_call!(GetExpiryEnd => ExpiryEnd, 110, Safe);
 plain_messages!(GetExpiryEnd, ExpiryEnd);

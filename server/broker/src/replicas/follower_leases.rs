@@ -35,7 +35,7 @@ pub struct ConfirmFollower {
 
 /// The leader's high watermark in each group that it confirms.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ConfirmedGroups(BTreeMap<GroupId, u64>);
+pub struct ConfirmedGroups(BTreeMap<GroupId, u64>);
 
 declare_call!(ConfirmFollower => ConfirmedGroups, 11, Safe);
 

@@ -22,7 +22,7 @@ pub(super) enum Share {
 }
 
 impl Share {
-    pub fn limit(self, call: FetchBatches) -> FetchBatches {
+    pub(super) fn limit(self, call: FetchBatches) -> FetchBatches {
         let bytes = match self {
             Self::InTurn(bytes) => bytes,
             Self::Overtaking => ReadMemory::SMALL_BYTES_MAX / 2,

@@ -19,7 +19,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
 /// The state of each replica that this node has or should have.
-pub(crate) struct HostedReplicas {
+pub struct HostedReplicas {
     router: Arc<Router>,
     store: Store,
     states: watch::Sender<BTreeMap<GroupId, LocalReplicaState>>,

@@ -29,7 +29,7 @@ const REPLY_TIME: Duration = Duration::from_millis(100);
 
 /// How the caller learns that a partition's leader has not been deposed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Confirmation {
+pub enum Confirmation {
     /// The leader checks its lease, which is not linearizable.
     Lease,
     /// The leader waits for a round of heartbeats.
@@ -64,7 +64,7 @@ pub struct QueryKey {
 type ClaimedPage = (KeyPage, Option<LeaderClaim>);
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct KeyPages {
+pub struct KeyPages {
     /// The result for the called partition and then for each other one, unless another broker
     /// leads it.
     pub pages: Vec<Option<Result<ClaimedPage, Error>>>,

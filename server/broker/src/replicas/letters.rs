@@ -138,7 +138,7 @@ pub(crate) struct Letters {
 }
 
 impl Letters {
-    pub fn new(router: Arc<Router>, replicas: Arc<Replicas>) -> Self {
+    pub(crate) fn new(router: Arc<Router>, replicas: Arc<Replicas>) -> Self {
         Self { router, replicas }
     }
 

@@ -31,7 +31,7 @@ pub struct AwaitReadable {
 
 /// The ends of each partition that the broker leads and that has nothing to read.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct QuietEnds(Vec<Option<StableEnds>>);
+pub struct QuietEnds(Vec<Option<StableEnds>>);
 
 plain_messages!(AwaitReadable, QuietEnds);
 

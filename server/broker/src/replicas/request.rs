@@ -109,7 +109,7 @@ impl Writer {
 
     /// Returns the acknowledgement that a write waits for, and the number of in-sync replicas that
     /// it needs beforehand. As in Kafka, `min.insync.replicas` does not apply to `acks=1`.
-    pub fn terms(self, requested: Acks, settings: &Settings) -> (Acks, usize) {
+    pub(super) fn terms(self, requested: Acks, settings: &Settings) -> (Acks, usize) {
         match (requested, self) {
             (Acks::Quorum, _) => (Acks::Quorum, settings.in_sync_min()),
             (Acks::Leader, Self::KafkaClient) => (settings.acks_one(), 1),

@@ -36,7 +36,7 @@ struct FieldCheck {
 
 impl SchemaIdCheck {
     /// Checks the record at `index` of the batch. A null key or value passes.
-    pub fn check(&mut self, index: usize, record: &RecordRef<'_>) -> Result<(), Error> {
+    pub(super) fn check(&mut self, index: usize, record: &RecordRef<'_>) -> Result<(), Error> {
         for (check, bytes) in [(&mut self.key, record.key), (&mut self.value, record.value)] {
             let (Some(check), Some(bytes)) = (check, bytes) else { continue };
             let FieldCheck { field, header, subject, accepted } = check;

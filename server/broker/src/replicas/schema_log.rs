@@ -183,7 +183,7 @@ pub(crate) struct SchemaFollower {
 
 impl SchemaFollower {
     /// Keeps the catalog up to date. Runs for the lifetime of the broker.
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         let mut images = self.replicas.router.images();
         // A topic with the registry's name may hold anything, so read it only if it is marked as
         // the registry or a request needs the catalog.

@@ -39,7 +39,7 @@ pub(super) struct RoundRobinSlot {
 impl RoundRobinSlots {
     /// Returns the slot for a request to `topic`. Entries of deleted topics are dropped once they
     /// outnumber the existing topics.
-    pub fn acquire(&self, topic: Uuid, image: &Image) -> RoundRobinSlot {
+    pub(super) fn acquire(&self, topic: Uuid, image: &Image) -> RoundRobinSlot {
         let mut slots = self.0.lock();
         if slots.len() > 2 * image.topic_count() {
             let ids: Vec<Uuid> = image.topics().map(|(_, topic)| topic.id).collect();

@@ -89,7 +89,7 @@ impl Traffic {
     }
 
     /// Returns the counters of all existing topics, and drops those of deleted ones.
-    pub fn read(&self, image: &Image) -> HashMap<Uuid, TopicTraffic> {
+    pub(super) fn read(&self, image: &Image) -> HashMap<Uuid, TopicTraffic> {
         let mut topics = self.topics.lock();
         topics.retain(|topic, _| image.topic_of(*topic).is_some());
         let read = |counts: &TopicCounters| TopicTraffic {

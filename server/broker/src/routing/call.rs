@@ -17,11 +17,15 @@
 
 use super::permits::Permit;
 use bytes::Bytes;
+use protocol::api::NodeActivity;
 use protocol::batch::RecordBatch;
-use raft::NodeId;
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use raft::{Differences, GroupId, NodeId};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use server_core::error::{Error, ErrorDetails, ErrorKind};
+use server_core::partition::Contents;
 use server_core::stages::{RemoteStages, Stages};
+use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 use storage::codec::{Decoder, Encoder};
@@ -203,7 +207,8 @@ macro_rules! declare_call {
 }
 pub use declare_call;
 
-plain_messages!((), bool);
+// Another crate cannot implement the trait for these types, because it defines neither.
+plain_messages!((), bool, NodeActivity, Contents, Differences, BTreeSet<(GroupId, NodeId)>);
 plain_messages!(<T> Vec<T>);
 plain_messages!(<T> Option<T>);
 
@@ -222,7 +227,7 @@ pub(crate) struct CallContext {
 }
 
 /// Encodes a request as a list of buffers.
-pub fn encode_request<C: Call>(
+pub(super) fn encode_request<C: Call>(
     call: C,
     context: CallContext,
     permit: Option<Permit>,

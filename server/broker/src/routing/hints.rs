@@ -12,11 +12,11 @@ const HINTS_MAX: usize = 16 * 1024;
 pub(super) struct LeaderHints(Mutex<BTreeMap<GroupId, NodeId>>);
 
 impl LeaderHints {
-    pub fn get(&self, group: GroupId) -> Option<NodeId> {
+    pub(super) fn get(&self, group: GroupId) -> Option<NodeId> {
         self.leaders().get(&group).copied()
     }
 
-    pub fn insert(&self, group: GroupId, leader: NodeId) {
+    pub(super) fn insert(&self, group: GroupId, leader: NodeId) {
         let mut leaders = self.leaders();
         if leaders.len() >= HINTS_MAX && !leaders.contains_key(&group) {
             leaders.clear();
@@ -24,7 +24,7 @@ impl LeaderHints {
         leaders.insert(group, leader);
     }
 
-    pub fn remove(&self, group: GroupId) {
+    pub(super) fn remove(&self, group: GroupId) {
         self.leaders().remove(&group);
     }
 

@@ -48,7 +48,11 @@ pub(super) struct LeaderSearch {
 impl LeaderSearch {
     /// Returns the next broker to try in this round: first the leader that was named, then the
     /// likely leaders, then the candidates.
-    pub fn next(&mut self, likely: &[Option<NodeId>], candidates: &[NodeId]) -> Option<NodeId> {
+    pub(super) fn next(
+        &mut self,
+        likely: &[Option<NodeId>],
+        candidates: &[NodeId],
+    ) -> Option<NodeId> {
         let hint = self.hint.take();
         let order = std::iter::once(&hint).chain(likely).flatten().chain(candidates);
         let next = order.copied().find(|node| !self.tried.contains(node))?;

@@ -39,14 +39,14 @@ pub(crate) struct Permit {
 
 /// The outcome of an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Effect {
+pub(super) enum Effect {
     None,
     Applied,
     Unknown,
 }
 
 /// The permits that this broker has issued.
-pub struct Permits(Mutex<Table>);
+pub(super) struct Permits(Mutex<Table>);
 
 struct Table {
     next_number: u64,
@@ -62,7 +62,7 @@ enum Idle {
 }
 
 /// A running call, which ends when this is dropped.
-pub struct Running<'a> {
+pub(super) struct Running<'a> {
     permits: &'a Permits,
     number: u64,
     /// The effect to remember, if the caller may need it.
@@ -70,7 +70,7 @@ pub struct Running<'a> {
 }
 
 impl Permits {
-    pub fn new() -> Self {
+    pub(super) fn new() -> Self {
         // A permit from before a restart must not match a new one.
         let next_number = rand::random::<u64>() / 2;
         Self(Mutex::new(Table { next_number, idle: BTreeMap::new(), running: BTreeMap::new() }))
@@ -86,7 +86,7 @@ impl Permits {
     }
 
     /// Uses up a permit, if it is still open.
-    pub fn start(&self, number: u64, now: Instant) -> Option<Running<'_>> {
+    pub(super) fn start(&self, number: u64, now: Instant) -> Option<Running<'_>> {
         let mut table = self.0.lock();
         let Idle::Open { expires_at } = *table.idle.get(&number)? else { return None };
         if now > expires_at {

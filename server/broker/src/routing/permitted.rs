@@ -20,7 +20,7 @@ pub struct GetPermit {
 
 /// A new permit, and the effect of the attempt that had the previous one.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Granted {
+pub struct Granted {
     permit: Permit,
     previous: Effect,
 }

@@ -27,7 +27,7 @@ const BUDGET_MAX: Duration = Duration::from_mins(10);
 
 /// The destination of a call, and how to send it.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Envelope {
+pub struct Envelope {
     pub to: NodeId,
     pub kind: u8,
     pub is_cancellable: bool,

@@ -58,7 +58,7 @@ impl Deref for ConfirmedImage {
 pub struct ConfirmRevision;
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct ConfirmedRevision(u64);
+pub struct ConfirmedRevision(u64);
 
 declare_call!(ConfirmRevision => ConfirmedRevision, 131, Safe);
 plain_messages!(ConfirmRevision, ConfirmedRevision);

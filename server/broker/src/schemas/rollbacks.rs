@@ -23,7 +23,11 @@ pub(super) struct Evidence {
 }
 
 /// Returns the names of the rollbacks that are not `handled`. Records store these names.
-pub fn pending(image: &Image, evidence: Evidence, handled: &BTreeSet<String>) -> Vec<String> {
+pub(super) fn pending(
+    image: &Image,
+    evidence: Evidence,
+    handled: &BTreeSet<String>,
+) -> Vec<String> {
     let Ok(registry) = image.topic(&topic_name()) else { return Vec::new() };
     let counts = [
         ("metadata", evidence.metadata_term / (2 * RECOVERY_EPOCH_STEP)),

@@ -42,14 +42,14 @@ pub struct ResumeCommits(u64);
 
 /// The term of a coordinator's leader, and the number of commits that its node has proposed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct CommitCount(u64, u64);
+pub struct CommitCount(u64, u64);
 
 /// Requests the ends of the partitions that a broker leads under a lease.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct GetMomentEnds;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct LedEnds(Vec<(GroupId, MomentEnds)>);
+pub struct LedEnds(Vec<(GroupId, MomentEnds)>);
 
 declare_call!(PauseCommits => CommitCount, 111, Safe);
 declare_call!(ResumeCommits => CommitCount, 112, Safe);

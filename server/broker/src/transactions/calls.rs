@@ -113,7 +113,7 @@ pub struct DescribeTransaction {
 }
 
 /// The fields of a `TransactionView`, and the serial of the open transaction.
-pub type Description = (TransactionSummary, Vec<TransactionPartition>, bool, Option<u64>);
+pub(super) type Description = (TransactionSummary, Vec<TransactionPartition>, bool, Option<u64>);
 
 /// The selection of a listing.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -73,7 +73,7 @@ pub(super) struct Observed {
 }
 
 impl Leadership {
-    pub fn observe(&mut self, serial: u64) -> &mut Observed {
+    pub(super) fn observe(&mut self, serial: u64) -> &mut Observed {
         let new =
             || Observed { seen_at: Instant::now(), deadline: None, adder: None, challenged: None };
         self.open.entry(serial).or_insert_with(new)

@@ -71,7 +71,7 @@ pub(super) struct EndCounters {
 }
 
 impl EndCounters {
-    pub fn record(&self, ending: Ending) {
+    pub(super) fn record(&self, ending: Ending) {
         let counter = match ending {
             Ending::Committed => &self.committed,
             Ending::Aborted(AbortCause::Producer) => &self.by_producer,

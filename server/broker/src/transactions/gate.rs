@@ -14,13 +14,13 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Admits the commit decisions of one coordinator's replica.
 #[derive(Default)]
-pub(super) struct CommitGate {
+pub struct CommitGate {
     pub state: Mutex<GateState>,
     pub(super) resumed: Notify,
 }
 
 #[derive(Default)]
-pub(super) struct GateState {
+pub struct GateState {
     /// The start of the current pause, and the barriers that share it.
     pause: Option<(Instant, BTreeSet<u64>)>,
     /// The earliest start of the next pause.
@@ -32,7 +32,7 @@ pub(super) struct GateState {
 }
 
 /// A commit decision that is being proposed.
-pub(super) struct Admitted<'a> {
+pub struct Admitted<'a> {
     gate: &'a CommitGate,
     pub(super) has_result: bool,
 }

@@ -1,7 +1,8 @@
 //! `PUT`, `GET`, `PATCH` and `DELETE /v1/topics/{topic}`.
 
 #[cfg(test)]
-use super::guard::{GuardParams, Guarded, Preview};
+use super::guard::Preview;
+use super::guard::{GuardParams, Guarded};
 use crate::auth::RequestPrincipal;
 use crate::derives::{IntoParams, ToSchema};
 use crate::extract::document::JsonBody;

@@ -43,7 +43,7 @@ impl Stage for Processes {
 
     /// Until the purge, the headers of the segments make the log twice as large as its records.
     async fn is_repacked(&self, topic: &str, live_bytes: u64) -> bool {
-        let view = self.census.describe(topic).await.unwrap_or_default();
+        let view = self.cluster.describe(topic).await.unwrap_or_default();
         view["partitions"][0]["size_bytes"].as_u64().is_some_and(|size| size < live_bytes * 3 / 2)
     }
 

@@ -2,7 +2,7 @@
 
 use super::{assert_page_is_current, code, escape, table};
 use clap::{Arg, Command, CommandFactory};
-use ottla::cli::exit::Exit;
+use cli::exit::Exit;
 use server_core::config::{explain, setting_names};
 
 /// Returns an argument as the user types it.

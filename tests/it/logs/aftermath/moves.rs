@@ -30,7 +30,7 @@ async fn with_stuck_move() -> Site {
 
 async fn assert_moved(site: &Site, expected: &[u64]) {
     eventually("the partition has three replicas", async || {
-        let topic = site.census.describe("t").await?;
+        let topic = site.cluster.describe("t").await?;
         (topic["partitions"][0]["in_sync"].as_array()?.len() == 3).then_some(())
     })
     .await;

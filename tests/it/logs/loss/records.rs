@@ -184,7 +184,7 @@ async fn a_follower_serves_the_records_of_a_damaged_leader_while_repair_is_off()
     assert!(offsets(&site).await.into_iter().eq(0..8));
     // A node with a damaged log is not ready, so only the replicas are checked.
     eventually("all replicas run", async || {
-        let topic = site.census.describe("t").await?;
+        let topic = site.cluster.describe("t").await?;
         (topic["partitions"][0]["in_sync"].as_array()?.len() == 3).then_some(())
     })
     .await;

@@ -27,7 +27,7 @@ async fn clients_that_request_its_name_get_the_public_certificate() {
     let public_ca = tempfile::tempdir().unwrap();
     install_self_signed(&node_dir, "public");
     fs::copy(node_dir.join("public.crt"), public_ca.path().join("ca.crt")).unwrap();
-    node.health.reload_certificates(0, 1).await;
+    node.cluster.reload_certificates(0, 1).await;
     for address in [&node.cluster.nodes[0].http, &node.cluster.nodes[0].kafka] {
         connect(tls_config(public_ca.path(), None), "kafka.example", address).await.unwrap();
         connect(tls_config(&node.security_dir, None), "localhost", address).await.unwrap();

@@ -152,7 +152,7 @@ async fn a_revocation_ends_a_ticket_and_its_stream() {
         let mut events = EventReader::open(page.get(&url)).await;
         node.run(command).await;
         if command == revoke {
-            node.health.reload_certificates(0, 1).await;
+            node.cluster.reload_certificates(0, 1).await;
         }
         assert_eq!(status(&page, &url).await, expected, "{command}");
         let end = tokio::time::timeout(DEADLINE, next_value(&mut events)).await;

@@ -52,7 +52,7 @@ async fn an_expiring_ca_appears_in_the_log_the_metric_health_and_doctor() {
     let file = node.security_dir.join("node-1/ca.crt");
     let trusted = fs::read_to_string(&file).unwrap() + &Identity::root("short", 2).certificate;
     fs::write(file, trusted).unwrap();
-    node.health.reload_certificates(0, 1).await;
+    node.cluster.reload_certificates(0, 1).await;
     eventually("the log has a warning", async || {
         node.cluster.log_text(0).contains("the CA CN=short in ca.crt expires soon").then_some(())
     })

@@ -35,7 +35,7 @@ impl Site {
             copy_dir(&self.folder.file(&name), &staged);
             fs::rename(&target, self.installed.join(format!("{name}.{reloads}"))).unwrap();
             fs::rename(staged, target).unwrap();
-            self.health.reload_certificates(index, reloads + 1).await;
+            self.cluster.reload_certificates(index, reloads + 1).await;
             let target = *self.written.borrow() + 3;
             self.written.wait_for(|count| *count >= target).await.unwrap();
         }

@@ -41,7 +41,7 @@ async fn a_revocation_closes_the_connections_of_earlier_certificates() {
         connections.push(connection);
     }
     node.run(&format!("security revoke {} --user admin", node.security_dir.display())).await;
-    node.health.reload_certificates(0, 1).await;
+    node.cluster.reload_certificates(0, 1).await;
     for connection in &mut connections {
         connection.wait_for_close().await;
     }

@@ -4,7 +4,6 @@ use super::log::Class;
 use super::outages::{Outage, START_TOLERANCE_MS};
 use super::record::{EventPosition, Fact, Record, Report, Reports};
 use jiff::Timestamp;
-use serde::Deserialize;
 use serde::Serialize;
 use server_core::event_gaps::GapReason;
 use std::collections::BTreeMap;

@@ -3,6 +3,7 @@ use super::log::{FILE_LINES_MAX, FREQUENT_EVENTS_MAX};
 use super::record::Reports;
 use super::*;
 use protocol::api::ActivitySample;
+use server_core::event_gaps::GapReason;
 use std::collections::BTreeMap;
 use std::fs;
 

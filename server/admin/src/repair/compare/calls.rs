@@ -155,5 +155,5 @@ impl Call for RepairFrom {
     }
 }
 
-plain_messages!(ShareDifferences, Differences, GetStateDigest, StateDigest, GetContents, Contents);
+plain_messages!(ShareDifferences, GetStateDigest, StateDigest, GetContents);
 plain_messages!(GetExpiryLimit, ExpiryLimit, ComparePage, Page, RepairFrom, Condemned);

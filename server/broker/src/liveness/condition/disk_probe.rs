@@ -28,7 +28,7 @@ struct Probes {
 
 impl DiskProbe {
     /// Probes the disk for the lifetime of the broker.
-    pub async fn run(&self, store: &Store) {
+    pub(super) async fn run(&self, store: &Store) {
         let mut due = Instant::now();
         loop {
             let barriers = store.barriers();
@@ -50,14 +50,14 @@ impl DiskProbe {
     }
 
     /// Returns the number of the probe that is waiting for the disk, if any.
-    pub fn running(&self) -> Option<u64> {
+    pub(super) fn running(&self) -> Option<u64> {
         let probes = self.probes.borrow();
         (probes.started > probes.finished).then_some(probes.started)
     }
 
     /// Returns whether a probe that began after this call succeeded, once the commit threads have
     /// advanced too. Does not return while the disk stalls.
-    pub async fn confirm(&self, store: &Store) -> bool {
+    pub(super) async fn confirm(&self, store: &Store) -> bool {
         let mut probes = self.probes.subscribe();
         let started = probes.borrow().started;
         self.requested.notify_one();

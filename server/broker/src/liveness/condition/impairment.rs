@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The pause between two samples.
-pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of samples for which the longest wait for the disk is remembered. They span more than
 /// [`DISK_RECOVERED`], so a disk that completes one flush and stalls again stays impaired.
 const DISK_SAMPLES: usize = 30;
@@ -55,7 +55,7 @@ pub(super) struct DelayWindow {
 
 impl DelayWindow {
     /// Adds a sample that was taken `late`. `is_stuck` has one flag for each user of the disk.
-    pub fn record(&mut self, late: Duration, is_stuck: [bool; 2]) -> Delays {
+    pub(super) fn record(&mut self, late: Duration, is_stuck: [bool; 2]) -> Delays {
         for (wait, is_stuck) in self.waits.iter_mut().zip(is_stuck) {
             // Add the nominal interval without `late`, because the time for which the process did
             // not run is not the disk's fault.
@@ -79,7 +79,11 @@ impl DelayWindow {
 }
 
 /// Returns the impairment of a node, given its previous one and the peers that respond.
-pub fn assess(previous: Option<Impairment>, own: Delays, peers: &[Delays]) -> Option<Impairment> {
+pub(super) fn assess(
+    previous: Option<Impairment>,
+    own: Delays,
+    peers: &[Delays],
+) -> Option<Impairment> {
     let is_common = |count: usize| count > 0 && 2 * count >= peers.len();
     let (is_slow, peer_disk_max) = match previous {
         Some(Impairment::StalledDisk) => (own.disk >= DISK_RECOVERED, DISK_RECOVERED),

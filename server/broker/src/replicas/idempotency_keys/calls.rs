@@ -43,7 +43,7 @@ pub struct FindIdempotencyKey {
 
 /// The earlier use of a key.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) enum IdempotencyKeyUse {
+pub enum IdempotencyKeyUse {
     None,
     Unstamped,
     Stamped(Stamp),
