@@ -16,6 +16,7 @@ use crate::harness::embedded::{Cluster, DEADLINE, eventually};
 use crate::harness::records::batch_of;
 use crate::harness::{self, Options};
 use bytes::Bytes;
+use kafka_client::Transport;
 use kafka_client::frame::{decode_response, encode_request};
 use protocol::batch::RecordBatch;
 use protocol::kafka::{self as api, ErrorCode, Request};
@@ -32,9 +33,7 @@ pub const FETCH: i16 = 12;
 
 /// A Kafka client connection.
 pub struct Connection {
-    stream: Secured<TcpStream>,
-    /// The correlation ID of the last request.
-    correlation_id: i32,
+    transport: Transport<Secured<TcpStream>>,
 }
 
 impl Connection {
@@ -47,30 +46,27 @@ impl Connection {
     }
 
     pub fn from_stream(stream: Secured<TcpStream>) -> Self {
-        Self { stream, correlation_id: 0 }
+        Self { transport: Transport::over(stream, Some(DEADLINE)) }
     }
 
     /// Waits until the broker closes the connection.
     pub async fn wait_for_close(&mut self) {
-        timeout(DEADLINE, self.stream.read_u8()).await.unwrap().unwrap_err();
+        timeout(DEADLINE, self.transport.stream().read_u8()).await.unwrap().unwrap_err();
     }
 
     pub async fn send<R: Request>(&mut self, version: i16, request: &R) -> i32 {
-        self.correlation_id += 1;
-        let frame = encode_request(version, self.correlation_id, "test", request);
-        self.stream.write_all(&frame).await.unwrap();
-        self.correlation_id
+        let id = self.transport.next_correlation_id();
+        self.transport.send(encode_request(version, id, "test", request)).await.unwrap();
+        id
     }
 
     /// Returns the correlation ID and the body of the next response.
     pub async fn receive<R: Request>(&mut self, version: i16) -> (i32, R::Response) {
-        let length = timeout(DEADLINE, self.stream.read_i32()).await.unwrap().unwrap();
-        let mut frame = vec![0; usize::try_from(length).unwrap()];
-        self.stream.read_exact(&mut frame).await.unwrap();
+        let frame = self.transport.receive().await.unwrap();
         if version >= R::FLEXIBLE && R::KEY != api::api_versions::Request::KEY {
             assert_eq!(frame[4], 0, "the header has no tagged fields");
         }
-        decode_response::<R>(version, frame.into()).unwrap()
+        decode_response::<R>(version, frame).unwrap()
     }
 
     pub async fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
@@ -82,12 +78,12 @@ impl Connection {
 
     /// Waits until a response starts, and returns the size that it announces.
     pub async fn receive_length(&mut self) -> usize {
-        timeout(DEADLINE, self.stream.read_u32()).await.unwrap().unwrap() as usize
+        timeout(DEADLINE, self.transport.stream().read_u32()).await.unwrap().unwrap() as usize
     }
 
     /// Returns the next `length` bytes, or fewer if the broker closes the connection.
     pub async fn receive_up_to(&mut self, length: usize) -> Vec<u8> {
-        let (mut bytes, mut body) = (Vec::new(), (&mut self.stream).take(length as u64));
+        let (mut bytes, mut body) = (Vec::new(), self.transport.stream().take(length as u64));
         timeout(DEADLINE, body.read_to_end(&mut bytes)).await.unwrap().unwrap();
         bytes
     }
@@ -95,7 +91,7 @@ impl Connection {
     /// Returns whether the broker responds to a request instead of closing the connection.
     pub async fn is_served(&mut self) -> bool {
         self.send(0, &api::api_versions::Request::default()).await;
-        timeout(DEADLINE, self.stream.read_i32()).await.unwrap().is_ok()
+        timeout(DEADLINE, self.transport.stream().read_i32()).await.unwrap().is_ok()
     }
 
     /// Produces to partition 0 of `t`, and returns the partition's result.
@@ -228,10 +224,10 @@ async fn a_malformed_frame_closes_only_its_own_connection() {
     ];
     for frame in frames {
         let mut connection = Connection::to_node(&cluster, 0).await;
-        connection.stream.write_all(&frame).await.unwrap();
+        connection.transport.stream().write_all(&frame).await.unwrap();
         let mut rest = Vec::new();
         // Accept both a clean close and a reset.
-        let result = timeout(DEADLINE, connection.stream.read_to_end(&mut rest)).await;
+        let result = timeout(DEADLINE, connection.transport.stream().read_to_end(&mut rest)).await;
         assert!(result.is_ok() && rest.is_empty(), "{frame:?} got the response {rest:?}");
     }
     assert_eq!(other.call(0, &versions).await.error_code, 0);

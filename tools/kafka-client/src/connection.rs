@@ -6,7 +6,7 @@
 use crate::transport::{Failure, Transport};
 use crate::{Error, ErrorKind, frame};
 use bytes::Bytes;
-use protocol::kafka::{ApiRow, ErrorCode, Malformed, Request, api_versions};
+use protocol::kafka::{ApiRow, ErrorCode, Request, api_versions};
 use std::ops::RangeInclusive;
 
 /// The versions of `ApiVersions` to try. Kafka has had version 3 since 2.4, and every broker has
@@ -29,14 +29,14 @@ pub(crate) struct Reply {
 
 impl Reply {
     pub(crate) fn decode<R: Request>(self) -> Result<R::Response, Error> {
-        R::decode_response(self.body, self.version).map_err(|cause| malformed(R::NAME, cause))
+        R::decode_response(self.body, self.version)
+            .map_err(|cause| frame::malformed(R::NAME, cause))
     }
 }
 
 pub(crate) struct Connection {
     transport: Transport,
     client_id: String,
-    correlation_id: i32,
     offered: Vec<api_versions::ApiVersion>,
 }
 
@@ -44,7 +44,7 @@ impl Connection {
     /// Negotiates versions on a new transport. The caller authenticates.
     pub(crate) async fn open(transport: Transport, client_id: &str) -> Result<Self, Failure> {
         let client_id = client_id.to_owned();
-        let mut connection = Self { transport, client_id, correlation_id: 0, offered: Vec::new() };
+        let mut connection = Self { transport, client_id, offered: Vec::new() };
         connection.offered = connection.negotiate().await?;
         Ok(connection)
     }
@@ -100,17 +100,12 @@ impl Connection {
         version: i16,
         body: Vec<Bytes>,
     ) -> Result<Reply, Failure> {
-        self.correlation_id = self.correlation_id.checked_add(1).unwrap_or(0);
-        let sent = self.correlation_id;
+        let sent = self.transport.next_correlation_id();
         let request = frame::add_header(api, version, sent, &self.client_id, body);
         let response = self.transport.exchange(request).await?;
         let (received, body) = frame::split_header(api, version, response)
-            .map_err(|cause| malformed(api.name, cause))?;
-        if received != sent {
-            let message =
-                format!("the {} response has correlation id {received}, not {sent}", api.name);
-            return Err(Error::new(ErrorKind::Protocol, message).into());
-        }
+            .map_err(|cause| frame::malformed(api.name, cause))?;
+        frame::check_correlation_id(api.name, sent, received)?;
         Ok(Reply { version, body })
     }
 }
@@ -120,10 +115,6 @@ impl Connection {
 pub(crate) fn unexpected_code(api: &str, code: ErrorCode) -> Error {
     let name = code.name().map_or_else(|| format!("error code {}", code.0), str::to_owned);
     Error::new(ErrorKind::Unavailable, format!("{api} failed with {name}"))
-}
-
-fn malformed(api: &str, cause: Malformed) -> Error {
-    Error::new(ErrorKind::Protocol, format!("cannot decode the {api} response: {cause}"))
 }
 
 fn unsupported(api: &ApiRow, versions: &RangeInclusive<i16>) -> Error {

@@ -1,5 +1,6 @@
 //! Encodes request frames and decodes response frames, for clients that do their own I/O.
 
+use crate::{Error, ErrorKind};
 use bytes::Bytes;
 use protocol::kafka::{
     ApiRow, Field, Input, Malformed, Request, RequestHeader, api_versions, encode, find_api,
@@ -56,6 +57,18 @@ pub(crate) fn split_header(
     let correlation_id = i32::read(&mut input)?;
     input.tags(&mut |_, _| Ok(()))?;
     Ok((correlation_id, input.rest()))
+}
+
+pub(crate) fn malformed(api: &str, cause: Malformed) -> Error {
+    Error::new(ErrorKind::Protocol, format!("cannot decode the {api} response: {cause}"))
+}
+
+pub(crate) fn check_correlation_id(api: &str, sent: i32, received: i32) -> Result<(), Error> {
+    if received == sent {
+        return Ok(());
+    }
+    let message = format!("the {api} response has correlation id {received}, not {sent}");
+    Err(Error::new(ErrorKind::Protocol, message))
 }
 
 #[cfg(test)]

@@ -2,8 +2,9 @@
 //!
 //! ```text
 //!   pool        bounded sets of connections, and the APIs that may be called
-//!   connection  one connection: version negotiation and correlation ids
-//!   transport   frames over TCP or TLS, with timeouts and a size limit
+//!   connection  one connection: version negotiation
+//!   transport   frames over any stream, with timeouts and a size limit; the benchmark and the
+//!               tests use it too
 //!   frame       request and response headers, without I/O
 //!   tls         verification of server certificates
 //!   sasl        PLAIN, SCRAM and OAUTHBEARER
@@ -25,3 +26,4 @@ mod transport;
 pub use config::Config;
 pub use error::{Error, ErrorKind};
 pub use pool::Pool;
+pub use transport::{Failure, Stream, Transport};

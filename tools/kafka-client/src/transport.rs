@@ -3,8 +3,9 @@
 //! The timeout applies to each read and write, so a large response on a slow link arrives as long
 //! as it makes progress.
 
-use crate::{Error, ErrorKind, tls};
+use crate::{Error, ErrorKind, frame, tls};
 use bytes::{BufMut, Bytes};
+use protocol::kafka::{Request, sasl_authenticate, sasl_handshake};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use std::io;
@@ -21,9 +22,12 @@ const RESPONSE_BYTES_MAX: usize = 64 << 20;
 pub(crate) const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 /// The maximum number of addresses of one name that are tried.
 const ADDRESSES_MAX: usize = 16;
+const SASL_HANDSHAKE_VERSION: i16 = 1;
+const SASL_AUTHENTICATE_VERSION: i16 = 2;
 
 /// The reason why a connection is no longer usable.
-pub(crate) enum Failure {
+#[derive(Debug)]
+pub enum Failure {
     /// The peer closed the connection. Kafka does so when it stops, but also for idle and
     /// misconfigured clients.
     Closed,
@@ -51,14 +55,26 @@ impl From<io::Error> for Failure {
     }
 }
 
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl From<Failure> for io::Error {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Closed => io::ErrorKind::UnexpectedEof.into(),
+            Failure::Other(error) => Self::other(error),
+        }
+    }
+}
+
+/// A connection of any kind.
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// A stream of length-prefixed frames.
-pub(crate) struct Transport {
-    stream: Box<dyn Stream>,
-    timeout: Duration,
+#[derive(Debug)]
+pub struct Transport<S = Box<dyn Stream>> {
+    stream: S,
+    timeout: Option<Duration>,
+    correlation_id: i32,
 }
 
 impl Transport {
@@ -86,15 +102,61 @@ impl Transport {
                 )
             })?;
         socket.set_nodelay(true)?;
-        let Some(tls) = tls else { return Ok(Self { stream: Box::new(socket), timeout }) };
+        let timeout = Some(timeout);
+        let Some(tls) = tls else { return Ok(Self::over(Box::new(socket), timeout)) };
         let name = ServerName::try_from(host.to_owned())
             .map_err(|_invalid| Error::config("the host name is not valid for TLS"))?;
         let handshake = Box::pin(TlsConnector::from(Arc::clone(tls)).connect(name, socket));
-        Ok(Self { stream: Box::new(within(timeout, handshake).await?), timeout })
+        Ok(Self::over(Box::new(within(timeout, handshake).await?), timeout))
+    }
+}
+
+impl<S: Stream> Transport<S> {
+    /// Uses a connection that the caller has opened. `timeout` limits each read and write.
+    pub fn over(stream: S, timeout: Option<Duration>) -> Self {
+        Self { stream, timeout, correlation_id: 0 }
+    }
+
+    /// Returns the connection, for bytes that are not a frame.
+    pub fn stream(&mut self) -> &mut S {
+        &mut self.stream
+    }
+
+    /// Returns the correlation id for the next request.
+    pub fn next_correlation_id(&mut self) -> i32 {
+        self.correlation_id = self.correlation_id.checked_add(1).unwrap_or(0);
+        self.correlation_id
+    }
+
+    /// Sends a request in a fixed version, and returns its response.
+    pub async fn call<R: Request>(
+        &mut self,
+        version: i16,
+        client_id: &str,
+        request: &R,
+    ) -> Result<R::Response, Failure> {
+        let sent = self.next_correlation_id();
+        let response = self.exchange(frame::encode_request(version, sent, client_id, request));
+        let (received, response) = frame::decode_response::<R>(version, response.await?)
+            .map_err(|cause| frame::malformed(R::NAME, cause))?;
+        frame::check_correlation_id(R::NAME, sent, received)?;
+        Ok(response)
+    }
+
+    /// Logs in with SASL `PLAIN`, without negotiating versions.
+    pub async fn log_in(&mut self, client_id: &str, user: &str, password: &str) -> io::Result<()> {
+        let handshake = sasl_handshake::Request { mechanism: "PLAIN".to_owned() };
+        self.call(SASL_HANDSHAKE_VERSION, client_id, &handshake).await?;
+        let login =
+            sasl_authenticate::Request { auth_bytes: format!("\0{user}\0{password}").into() };
+        match self.call(SASL_AUTHENTICATE_VERSION, client_id, &login).await?.error_message {
+            Some(reason) => Err(io::Error::new(io::ErrorKind::PermissionDenied, reason)),
+            None => Ok(()),
+        }
     }
 
     /// Sends a request frame, and returns the response frame without its length prefix.
-    pub(crate) async fn exchange(&mut self, request: Bytes) -> Result<Bytes, Failure> {
+    pub async fn exchange(&mut self, request: Bytes) -> Result<Bytes, Failure> {
         match self.send(request).await {
             // A peer that closed the connection may have sent a TLS alert with its reason.
             Ok(()) | Err(Failure::Closed) => self.receive().await,
@@ -102,7 +164,8 @@ impl Transport {
         }
     }
 
-    async fn send(&mut self, mut frame: Bytes) -> Result<(), Failure> {
+    /// Sends one or more frames.
+    pub async fn send(&mut self, mut frame: Bytes) -> Result<(), Failure> {
         while !frame.is_empty() {
             if within(self.timeout, self.stream.write_buf(&mut frame)).await? == 0 {
                 return Err(Failure::Closed);
@@ -111,7 +174,8 @@ impl Transport {
         within(self.timeout, self.stream.flush()).await
     }
 
-    async fn receive(&mut self) -> Result<Bytes, Failure> {
+    /// Returns the next frame without its length prefix.
+    pub async fn receive(&mut self) -> Result<Bytes, Failure> {
         let length = check_length(within(self.timeout, self.stream.read_u32()).await?)?;
         let mut frame = Vec::with_capacity(length).limit(length);
         while frame.has_remaining_mut() {
@@ -138,9 +202,10 @@ async fn connect_to_any(addresses: Vec<SocketAddr>, limit: Duration) -> io::Resu
 }
 
 async fn within<T>(
-    timeout: Duration,
+    timeout: Option<Duration>,
     operation: impl Future<Output = io::Result<T>>,
 ) -> Result<T, Failure> {
+    let Some(timeout) = timeout else { return Ok(operation.await?) };
     let result = tokio::time::timeout(timeout, operation).await.map_err(|_elapsed| {
         Error::new(ErrorKind::Unavailable, format!("the broker did not respond for {timeout:?}"))
     })?;
