@@ -4,7 +4,6 @@
 Usage: schemas.py OTTLA lookups            lookups by id
        schemas.py OTTLA lookups KARAPACE   the same, against the Karapace whose program is KARAPACE
        schemas.py OTTLA load               the time in which a node loads 50,000 schemas
-       schemas.py OTTLA validation         batched writes with and without the validation of schema ids
 """
 
 import json
@@ -13,12 +12,10 @@ import re
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from pathlib import Path
 
 from launcher import demo, free_port, request, running
 
@@ -27,12 +24,10 @@ PAIRS = 7
 SECONDS = 3
 SCHEMAS = 50_000
 FIELDS = [f"field_{number}" for number in range(10)]
-BATCH_RECORDS = 600
-BATCHES = "application/vnd.kafka.recordbatch.v2"
 
 
-def call(method: str, url: str, body: object = None, accept: str = "application/json") -> bytes:
-    return request(method, url, body, {"accept": accept})
+def call(method: str, url: str, body: object = None) -> bytes:
+    return request(method, url, body, {"accept": "application/json"})
 
 
 def schema(number: int) -> dict[str, str]:
@@ -111,34 +106,6 @@ def load() -> None:
             print(f"load: {time.monotonic() - started:.2f} s")
 
 
-def batch_rate(base: str, script: Path, is_validated: bool) -> float:
-    topic = f"{base}/v1/topics/t"
-    call("PUT", topic, {"partitions": 1, "config": {"confluent.value.schema.validation": str(is_validated)}})
-    leader = json.loads(call("GET", topic))["partitions"][0]["leader"]
-    brokers = json.loads(call("GET", f"{base}/v1/cluster"))["brokers"]
-    address = next(broker["http"] for broker in brokers if broker["id"] == (leader or 1))
-    rate = request_rate("-s", str(script), f"http://{address}/v1/topics/t/partitions/0/records")
-    call("DELETE", topic)
-    return rate
-
-
-def validation() -> None:
-    with demo(OTTLA, "--quiet", nodes=3) as cluster, tempfile.TemporaryDirectory() as work:
-        base = f"http://{cluster.nodes[0]['http']}"
-        call("POST", f"{base}/subjects/t-value/versions", schema(0))
-        values = [{field: f"{field[-1]}-{number:07}" for field in FIELDS} for number in range(BATCH_RECORDS)]
-        records = [{"value_schema": {"id": 1, "decoded": value}} for value in values]
-        for codec in ["none", "lz4", "zstd"]:
-            sample = f"{base}/v1/topics/{codec}"
-            call("PUT", sample, {"partitions": 1})
-            call("POST", f"{sample}/records?compression={codec}", {"records": records})
-            batch = call("GET", f"{sample}/partitions/0/records?offset=0", accept=BATCHES)
-            body = "".join(f"\\{byte}" for byte in batch)
-            script = Path(work, "produce.lua")
-            script.write_text(f'wrk.method = "POST"\nwrk.headers["content-type"] = "{BATCHES}"\nwrk.body = "{body}"\n')
-            compare(f"validation, {codec}", partial(batch_rate, base, script, True), partial(batch_rate, base, script, False))
-
-
 match sys.argv[2:]:
     case ["lookups"]:
         lookups()
@@ -146,7 +113,5 @@ match sys.argv[2:]:
         lookups_against(program)
     case ["load"]:
         load()
-    case ["validation"]:
-        validation()
     case _:
         sys.exit(__doc__)

@@ -1,4 +1,4 @@
-"""Reads, histories and conditional writes by key, and the cost of an index for other writes."""
+"""Reads, histories and conditional writes by key, and the cost of an index or of streams for other writes."""
 
 import json
 
@@ -8,6 +8,7 @@ from .trial import Trial, expect
 
 LOOKUPS = 100
 EVENTS = 100
+STREAMS = 500
 
 
 def key_path(topic: str, number: int) -> str:
@@ -62,3 +63,20 @@ def bulk(trial: Trial, is_indexed: bool) -> None:
         topics.fill(trial, topic, trial.size)
         trial.http.call("GET", last)
     topics.expect_records(trial.cluster, topic, trial.size)
+
+
+def bulk_beside_streams(trial: Trial, streams: int) -> None:
+    """Writes records while each stream follows a key that none of them has."""
+    topic = topics.create(trial)
+    responses = []
+    for number in range(streams):
+        connection = trial.connect()
+        responses.append(connection.get(f"/v1/topics/{topic}/records?key=s{number}&offset=latest&follow=true", "application/x-ndjson"))
+    orders.values(trial.size, trial.variant.record_bytes)
+    with trial.timed(trial.size, "record"):
+        topics.fill(trial, topic, trial.size)
+    if streams:
+        trial.http.call("POST", f"/v1/topics/{topic}/records", {"records": [{"key": f"s{it}", "value": ""} for it in range(streams)]})
+    # A stream may send progress before its first record.
+    first_keys = [next(it["key"] for it in map(json.loads, filter(bytes.strip, response)) if "key" in it) for response in responses]
+    expect("the first key of each stream", first_keys, [f"s{number}" for number in range(streams)])

@@ -167,6 +167,12 @@ ROWS = [
     Row("keys/history", 2 * RECORDS, HISTORY, HISTORY.sized(RECORDS).named(f"among {RECORDS} records"), target=1.5),
     Row("keys/conditional-put", REQUESTS, side(keys.put, True), side(keys.put, False).named("without a condition"), target=1.1),
     Row("keys/indexed-write", 2 * RECORDS, side(keys.bulk, True), side(keys.bulk, False).named("without an index"), target=1.15),
+    Row(
+        "keys/write-beside-streams",
+        2 * RECORDS,
+        side(keys.bulk_beside_streams, keys.STREAMS),
+        side(keys.bulk_beside_streams, 0).named("without streams"),
+    ),
     Row("search/text", 2 * RECORDS, TEXT_SEARCH, KAFKA_READ),
     Row("search/ignore-case", 2 * RECORDS, side(reads.search, "disputed", contains="DISPUTED", ignore_case="true"), TEXT_SEARCH),
     Row("search/one-key", 2 * RECORDS, side(reads.search, None, key=orders.key(0)), TEXT_SEARCH),
