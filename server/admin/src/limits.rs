@@ -11,6 +11,7 @@ use server_broker::cluster::{QUEUE_PARTITIONS_MAX, QUEUES_MAX};
 use server_broker::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use server_core::coordinator::limits::{Capacity, STATE_BYTES_MAX};
 use server_core::fan_out::join_all;
+use server_core::maps::CollectMap;
 use server_core::metadata::{IMAGE_BYTES_MAX, METADATA_GROUP};
 use server_core::registry::limits::CATALOG_BYTES_MAX;
 use server_core::tasks::boxed;
@@ -128,7 +129,8 @@ impl LimitUse {
 fn fullest(uses: impl IntoIterator<Item = LimitUse>) -> Vec<LimitUse> {
     let mut uses: Vec<LimitUse> = uses.into_iter().collect();
     uses.sort_by_key(|it| (it.percent(), it.used));
-    let by_limit: BTreeMap<Limit, LimitUse> = uses.into_iter().map(|it| (it.limit, it)).collect();
+    let by_limit: BTreeMap<Limit, LimitUse> =
+        uses.into_iter().map(|it| (it.limit, it)).collect_map();
     by_limit.into_values().collect()
 }
 

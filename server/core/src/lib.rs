@@ -17,7 +17,7 @@
 //!   stages                 the latency breakdown of a request
 //!   history                the rules and formats that only old data needs
 //!   strict_json decoded_form  the JSON input that the HTTP API and the command line share
-//!   config error event_gaps fan_out loss process records tasks
+//!   config error event_gaps fan_out loss maps process records tasks
 //! ```
 //!
 //! This crate is private to the workspace. Other programs use the `server` crate.
@@ -36,6 +36,7 @@ mod history;
 pub mod idempotency_archive;
 mod invariants;
 pub mod loss;
+pub mod maps;
 pub mod memory;
 pub mod metadata;
 pub mod partition;

@@ -31,6 +31,7 @@ use protocol::TopicName;
 use protocol::api::{Impact, ResetRow};
 use serde::Serialize;
 use server_core::config::{LIVE, check_live, plain_value};
+use server_core::maps::CollectMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
@@ -213,7 +214,7 @@ async fn preview_commit(
 ) -> Result<Impact, Failure> {
     let topics = client.topics().await?;
     let counts: BTreeMap<_, _> =
-        topics.iter().map(|it| (it.name.as_str(), it.partitions)).collect();
+        topics.iter().map(|it| (it.name.as_str(), it.partitions)).collect_map();
     let exists = |commit: &&Commit| {
         counts.get(commit.at.topic.as_str()).is_some_and(|count| commit.at.partition.0 < *count)
     };
@@ -233,7 +234,7 @@ fn without_resets(changes: &BTreeMap<String, Option<String>>) -> BTreeMap<String
     let result = |(name, value): (&String, &Option<String>)| {
         (name.clone(), value.as_deref().or(built_in(name)).map(str::to_owned))
     };
-    changes.iter().map(result).collect()
+    changes.iter().map(result).collect_map()
 }
 
 /// Returns the confirmation prompt for lowering replication factors, or `None` if no topic loses
@@ -380,8 +381,12 @@ fn diff(current: &Declaration, desired: &Desired, prune: bool) -> Result<Vec<Dif
     }
     let committed = current.commits()?;
     for (group, mut commits) in desired.commits()? {
-        let existing: BTreeMap<_, _> =
-            committed.get(group).into_iter().flatten().map(|commit| (&commit.at, commit)).collect();
+        let existing: BTreeMap<_, _> = committed
+            .get(group)
+            .into_iter()
+            .flatten()
+            .map(|commit| (&commit.at, commit))
+            .collect_map();
         // If the offsets are equal and the file has no metadata, keep the existing metadata.
         commits.retain(|commit| {
             existing.get(&commit.at).is_none_or(|existing| {

@@ -7,6 +7,7 @@ use raft::{Difference, Group, GroupId, Member, NodeId, Role, Subject};
 use serde::{Deserialize, Serialize};
 use server_broker::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use server_core::fan_out::join_all;
+use server_core::maps::CollectMap;
 use server_core::metadata::{Image, METADATA_GROUP};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -104,7 +105,7 @@ impl Census {
         image: &Image,
     ) -> BTreeMap<GroupId, DifferenceReport> {
         let replies = join_all(image.brokers().map(|it| self.query_differences(it.id))).await;
-        replies.into_iter().flatten().flatten().map(|report| (report.group, report)).collect()
+        replies.into_iter().flatten().flatten().map(|report| (report.group, report)).collect_map()
     }
 
     async fn query_differences(&self, broker: NodeId) -> Option<Vec<DifferenceReport>> {

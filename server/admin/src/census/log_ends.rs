@@ -5,6 +5,7 @@ use raft::{Group, GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use server_broker::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use server_core::fan_out::join_all;
+use server_core::maps::CollectMap;
 use server_core::metadata::METADATA_GROUP;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,7 +81,7 @@ impl Census {
             let watermark = self.router.node().group(*id)?.watermark();
             Some((*id, (watermark.log_start.get(), watermark.high_watermark.get())))
         };
-        let mut ranges: GroupOffsetRanges = groups.iter().filter_map(local_range).collect();
+        let mut ranges: GroupOffsetRanges = groups.iter().filter_map(local_range).collect_map();
         let others: Vec<GroupId> =
             groups.iter().copied().filter(|group| !ranges.contains_key(group)).collect();
         if !others.is_empty() {

@@ -29,6 +29,7 @@ use server_broker::replicas::{Fetch, Replicas};
 use server_broker::routing::{ConfirmedImage, Router};
 use server_core::error::{Error, ErrorKind};
 use server_core::fan_out::FanOut;
+use server_core::maps::CollectMap;
 use server_core::metadata::{Image, Queue};
 use server_core::partition::{FetchFrom, Freshness};
 use server_core::security::{Operation, Permissions, ResourceKind};
@@ -265,13 +266,13 @@ impl Guard {
             let view = timeout_at(deadline, self.queues.describe(&queue)).await;
             let rows = view.map_or_default(|view| view.partitions).into_iter();
             let rows = rows.map(|row| ((row.topic.clone(), row.partition), row));
-            (queue.name.clone(), rows.collect::<BTreeMap<_, _>>())
+            (queue.name.clone(), rows.collect_map())
         });
         let has_groups = |cut: &&Cut| {
             cut.effect.concerns_all_readers() || matches!(cut.effect, Effect::GroupSkips(_))
         };
         let partitions: BTreeMap<_, _> =
-            cuts.iter().filter(has_groups).map(|cut| (cut.at.clone(), cut.topic_id)).collect();
+            cuts.iter().filter(has_groups).map(|cut| (cut.at.clone(), cut.topic_id)).collect_map();
         let only = cuts.iter().find_map(|cut| {
             if let Effect::GroupSkips(group) = &cut.effect { Some(group.as_str()) } else { None }
         });

@@ -10,6 +10,7 @@ use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use server_broker::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use server_core::fan_out::join_all;
+use server_core::maps::CollectMap;
 use server_core::metadata::METADATA_GROUP;
 use server_core::tasks::boxed;
 use server_core::transaction::TransactionalId;
@@ -64,7 +65,7 @@ impl Health {
         let queries = image.brokers().map(|it| self.query_blockers(it.id, age_min_ms));
         let reported = join_all(queries).await.into_iter().flatten().flatten();
         // Deduplicate by partition, because two brokers can both claim to lead it.
-        let distinct: BTreeMap<_, _> = reported.map(|it| (it.at.clone(), it)).collect();
+        let distinct: BTreeMap<_, _> = reported.map(|it| (it.at.clone(), it)).collect_map();
         distinct.into_values().collect()
     }
 

@@ -20,6 +20,7 @@ use server_broker::routing::{
     ConfirmedImage, NotServed, Router, Serve, Target, declare_call, plain_messages,
 };
 use server_core::fan_out::join_all;
+use server_core::maps::CollectMap;
 use server_core::metadata::{Image, METADATA_GROUP};
 use server_core::security::ResourceKind;
 use server_core::tasks::boxed;
@@ -151,9 +152,9 @@ impl Holds {
             Some((TopicPartition::new(name.clone(), partition), topic.id))
         };
         let Ok(mut of_groups) =
-            self.groups.holds(partitions.iter().filter_map(place).collect()).await
+            self.groups.holds(partitions.iter().filter_map(place).collect_map()).await
         else {
-            return partitions.iter().map(|id| (*id, Hold::UNKNOWN)).collect();
+            return partitions.iter().map(|id| (*id, Hold::UNKNOWN)).collect_map();
         };
         let lowest = |id: &GroupId| {
             let (at, _) = place(id)?;
@@ -164,7 +165,7 @@ impl Holds {
             let of_readers = of_group.into_iter().chain(self.queue_hold(image, *id)).min();
             Some((*id, of_readers.or_else(|| dead_letter_hold(image, &at.topic))?))
         };
-        partitions.iter().filter_map(lowest).collect()
+        partitions.iter().filter_map(lowest).collect_map()
     }
 
     fn queue_hold(&self, image: &Image, id: GroupId) -> Option<Hold> {

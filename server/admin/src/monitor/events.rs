@@ -8,6 +8,7 @@ use super::recorder::Recorder;
 use super::{DELAY_PROBE_INTERVAL, Monitor};
 use parking_lot::Mutex;
 use raft::{GroupId, NodeId, Role};
+use server_core::maps::CollectMap;
 use server_core::metadata::Image;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -158,7 +159,7 @@ impl Monitor {
         };
         let (presence, observed_at) = &mut *self.peer_watch.presence.lock();
         let peers = self.cluster.liveness().other_brokers().into_iter();
-        let contacts = peers.map(|id| (id.0, contact(id))).collect();
+        let contacts = peers.map(|id| (id.0, contact(id))).collect_map();
         let now = Instant::now();
         if let Some(last) = observed_at.replace(now).filter(|last| now - *last >= PAUSE_MIN) {
             self.events.add_pause(last + DELAY_PROBE_INTERVAL, now);

@@ -2,6 +2,7 @@
 
 use parking_lot::Mutex;
 use server_core::config::LiveConfig;
+use server_core::maps::CollectMap;
 use server_core::stages::{Stage, StageInterval, Stages, critical_path};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -185,7 +186,7 @@ impl SlowRequests {
         let stages = Stage::ALL.iter().filter(|stage| !stage.is_intentional());
         let zeros = stages.map(|stage| (stage.name(), 0)).chain([(OTHER, 0)]);
         let counted = self.state.lock().totals.clone();
-        zeros.chain(counted).collect()
+        zeros.chain(counted).collect_map()
     }
 }
 

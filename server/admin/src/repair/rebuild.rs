@@ -16,6 +16,7 @@ use crate::census::MEASURE_TIMEOUT;
 use crate::planner::{Snapshot, requests};
 use raft::{Fault, GroupId, Member, NodeId};
 use server_broker::cluster::{Change, MoveRequest};
+use server_core::maps::CollectMap;
 use server_core::metadata::Image;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,8 +49,11 @@ impl Repairs {
             let stopped =
                 [Fault::Damaged, Fault::Device].map(|fault| node.stopped_by(fault)).concat();
             let is_lasting = |id| node.group(id)?.log().fault().filter(|it| !it.is_transient());
-            let running: BTreeMap<_, _> =
-                node.damaged().into_iter().filter(|(id, _)| is_lasting(*id).is_some()).collect();
+            let running: BTreeMap<_, _> = node
+                .damaged()
+                .into_iter()
+                .filter(|(id, _)| is_lasting(*id).is_some())
+                .collect_map();
             let replicas =
                 stopped.iter().chain(running.keys()).map(|id| (*id, image.member(*id, node.id())));
             waiting =

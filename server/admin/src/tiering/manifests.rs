@@ -3,6 +3,7 @@
 use super::Tiering;
 use super::error::TieringError;
 use super::leader::deadline;
+use server_core::maps::CollectMap;
 use server_core::partition::{Freshness, Partition};
 use server_core::registry;
 use server_core::tier::{
@@ -168,7 +169,7 @@ impl Tiering {
                 name: name.to_string(),
                 partitions: topic.partition_count(),
                 replication_factor: topic.replication_factor(),
-                config: topic.settings.iter().map(|(k, v)| (k.clone(), v.clone())).collect(),
+                config: topic.settings.iter().map(|(k, v)| (k.clone(), v.clone())).collect_map(),
             },
             registry: registry.filter(|it| it.settings.is_registry()).map(|it| it.id),
             log_start: watermark.log_start.get(),

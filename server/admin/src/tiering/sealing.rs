@@ -4,6 +4,7 @@
 //! Every replica seals its own, so that it can delete the segment after the eviction.
 
 use super::{Tiering, check_interval};
+use server_core::maps::CollectMap;
 use server_core::partition::Partition;
 use std::ops::Range;
 
@@ -18,7 +19,7 @@ impl Tiering {
                 let group = partition.raft_group().id();
                 (group, previous.remove(&group).unwrap_or_default())
             });
-            *self.segment_times.lock() = times.collect();
+            *self.segment_times.lock() = times.collect_map();
             for partition in partitions.into_iter().filter(|it| self.is_due_for_sealing(it)) {
                 // Ignore an error, because a failed log stops its replica, which reports the cause.
                 drop(partition.raft_group().seal().await);

@@ -5,6 +5,7 @@ use protocol::TopicName;
 use serde::{Deserialize, Serialize};
 use server_core::config::share_defaults;
 use server_core::error::{Error, ErrorKind};
+use server_core::maps::CollectMap;
 use server_core::metadata::{Command, Cursor, Image, Queue, QueueTopic, Settings};
 use server_core::queue::{QueueSettings, SettingChanges};
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,7 +63,8 @@ impl QueueChange {
         let cursor = |(partition, start): (&u32, &u64)| (*partition, Cursor { id, start: *start });
         for (topic, starts) in &self.subscribe {
             if !queue.topics.contains_key(topic) {
-                let cursors = starts.iter().filter(|(_, start)| **start > 0).map(cursor).collect();
+                let cursors =
+                    starts.iter().filter(|(_, start)| **start > 0).map(cursor).collect_map();
                 queue.topics.insert(*topic, QueueTopic { since: id, cursors });
                 check_subscription(image, &queue, *topic)?;
             }
@@ -165,7 +167,7 @@ pub(crate) fn check_delay(
 pub(crate) fn check_share_defaults(text: &str) -> Result<(), Error> {
     let invalid = |message: String| Error::new(ErrorKind::InvalidSettings, message);
     let defaults = share_defaults::parse(text).map_err(|error| invalid(error.to_string()))?;
-    let changes = defaults.into_iter().map(|(name, value)| (name, Some(value))).collect();
+    let changes = defaults.into_iter().map(|(name, value)| (name, Some(value))).collect_map();
     if QueueSettings::default().with(&changes)?.dead_letter_topic.is_some() {
         // With a default dead-letter topic, any user who may create a group could copy records into
         // it.

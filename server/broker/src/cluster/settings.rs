@@ -9,6 +9,7 @@ use server_core::config::{
     Config, ConfigError, TopicSettings, check_live, plain_value, share_defaults,
 };
 use server_core::error::{Error, ErrorKind};
+use server_core::maps::CollectMap;
 use server_core::metadata::settings::{
     SCHEMA_REGISTRY_BUILTIN, Setting, TABLE, add_notes, canonical_changes, canonical_values,
 };
@@ -114,10 +115,10 @@ pub fn with_defaults(
         return Ok(settings);
     }
     let as_changes = |values: &BTreeMap<String, String>| -> Changes {
-        values.iter().map(|(name, value)| (name.clone(), Some(value.clone()))).collect()
+        values.iter().map(|(name, value)| (name.clone(), Some(value.clone()))).collect_map()
     };
     let noted = add_notes(as_changes(&settings), &as_changes(requested))?;
-    Ok(noted.into_iter().filter_map(|(name, value)| Some((name, value?))).collect())
+    Ok(noted.into_iter().filter_map(|(name, value)| Some((name, value?))).collect_map())
 }
 
 /// Checks that only the topic that the schema registry reads is assigned to it. `topic` has the

@@ -23,6 +23,7 @@ use server_core::coordinator::{
     OffsetCommit, Offsets, Partitions, Received, Subscription, Unsettled, offsets,
 };
 use server_core::error::{Error, ErrorKind};
+use server_core::maps::CollectMap;
 use server_core::stages::{self, Stage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -706,7 +707,7 @@ impl GroupCallContext<'_> {
                     image.topic(&tp.topic).is_ok_and(|topic| topic.id == stored.topic_id);
                 is_current.then(|| (tp.clone(), stored.offset.get()))
             });
-            stored.collect()
+            stored.collect_map()
         })
     }
 

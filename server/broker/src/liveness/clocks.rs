@@ -7,6 +7,7 @@
 use super::Liveness;
 use parking_lot::Mutex;
 use raft::NodeId;
+use server_core::maps::CollectMap;
 use server_core::metadata::Image;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,7 +43,7 @@ impl Clocks {
             .iter()
             .map(|(broker, readings)| (*broker, extrapolate(readings)))
             .chain([(local_id, local_ms)])
-            .collect()
+            .collect_map()
     }
 }
 
@@ -95,7 +96,7 @@ impl Liveness {
         let median_ms = median(&times);
         let skews = times.into_iter().map(|(broker, ms)| (broker, ms - median_ms));
         let skews = skews.filter(|(_, ahead)| ahead.abs() > SKEW_MAX_MS);
-        skews.map(|(broker, ahead)| (broker, describe_skew(broker, ahead))).collect()
+        skews.map(|(broker, ahead)| (broker, describe_skew(broker, ahead))).collect_map()
     }
 }
 

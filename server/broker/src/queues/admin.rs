@@ -11,6 +11,7 @@ use server_core::config::share_defaults;
 use server_core::coordinator::GroupName;
 use server_core::error::{Error, ErrorKind};
 use server_core::fan_out::FanOut;
+use server_core::maps::CollectMap;
 use server_core::metadata::{Image, Queue};
 use server_core::partition::{FetchFrom, Freshness};
 use server_core::queue::{InitialOffset, QueueSettings, SettingChanges, names};
@@ -72,7 +73,8 @@ impl Queues {
         });
         let offsets: BTreeMap<TopicPartition, u64> =
             lookups.in_any_order(CALLS_IN_FLIGHT_MAX).try_collect().await?;
-        edit.reset = offsets.iter().map(|(at, it)| (at.clone(), FetchFrom::Offset(*it))).collect();
+        edit.reset =
+            offsets.iter().map(|(at, it)| (at.clone(), FetchFrom::Offset(*it))).collect_map();
         Ok(offsets)
     }
 

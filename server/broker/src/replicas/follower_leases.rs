@@ -11,6 +11,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use raft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
+use server_core::maps::CollectMap;
 use server_core::metadata::METADATA_GROUP;
 use server_core::partition::{FollowerLease, FollowerState, Partition};
 use std::collections::BTreeMap;
@@ -170,7 +171,7 @@ impl Replicas {
     }
 
     async fn request_leases_from(&self, leader: NodeId, groups: Vec<(GroupId, FollowerState)>) {
-        let terms = groups.iter().map(|(group, state)| (*group, state.term.get())).collect();
+        let terms = groups.iter().map(|(group, state)| (*group, state.term.get())).collect_map();
         let call = ConfirmFollower { follower: self.router.id(), terms };
         let now = Instant::now();
         let reply = self.router.call_broker(leader, METADATA_GROUP, call, now + CONFIRM_TIMEOUT);

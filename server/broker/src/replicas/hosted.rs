@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use raft::{Fault, GroupId, GroupSpec, NodeId, Role};
 use server_core::compaction::Progress;
 use server_core::error::{Error, ErrorKind};
+use server_core::maps::CollectMap;
 use server_core::metadata::identity::{self, Arrival};
 use server_core::metadata::reconcile::{LocalReplicaState, LocalReplicas};
 use server_core::metadata::{Image, METADATA_GROUP};
@@ -35,7 +36,7 @@ impl HostedReplicas {
     /// Loads the replicas that are on disk at startup. All begin as closed.
     pub fn on_disk(router: Arc<Router>, store: Store) -> io::Result<Self> {
         let groups = store.groups()?.into_iter().filter(|group| *group != METADATA_GROUP);
-        let states = groups.map(|group| (group, LocalReplicaState::Closed)).collect();
+        let states = groups.map(|group| (group, LocalReplicaState::Closed)).collect_map();
         Ok(Self {
             states: watch::Sender::new(states),
             arrivals: Mutex::new(identity::arrivals(store.state())?),

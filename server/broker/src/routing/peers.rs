@@ -22,6 +22,7 @@ use parking_lot::{Mutex, MutexGuard};
 use raft::NodeId;
 use raft::transport::HandshakeRejection;
 use raft::transport::Hello;
+use server_core::maps::CollectMap;
 use server_core::metadata::image::wiped_disk_message;
 use server_core::metadata::{Identity, Registration};
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,7 +43,7 @@ struct PeerRegistrations {
 
 impl Peers {
     pub fn new(identity: Identity, peers: impl IntoIterator<Item = Registration>) -> Self {
-        let peers = peers.into_iter().map(|peer| (peer.id, peer)).collect();
+        let peers = peers.into_iter().map(|peer| (peer.id, peer)).collect_map();
         Self(Mutex::new(PeerRegistrations { identity, peers, wiped: BTreeSet::new() }))
     }
 

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use server_core::coordinator::transactions::Action;
 use server_core::error::{Error, ErrorKind};
 use server_core::fan_out::join_all;
+use server_core::maps::CollectMap;
 use server_core::metadata::{Image, METADATA_GROUP};
 use server_core::tasks::boxed;
 use std::collections::{BTreeMap, BTreeSet};
@@ -249,7 +250,7 @@ impl Transactions {
         Ok(rounds
             .into_iter()
             .map(|(session, (round, count))| (session, (round.state, count)))
-            .collect())
+            .collect_map())
     }
 }
 

@@ -3,6 +3,7 @@
 
 use super::invalid_flag::InvalidFlag;
 use super::topic_settings::TopicSettings;
+use crate::maps::CollectMap;
 use protocol::api::SettingView;
 use std::collections::BTreeMap;
 
@@ -18,7 +19,7 @@ pub fn parse(text: &str) -> Result<BTreeMap<String, String>, InvalidFlag> {
     let unprefixed = |(name, value): (String, String)| {
         (name.strip_prefix("group.").unwrap_or(&name).to_owned(), value)
     };
-    Ok(settings.into_iter().map(unprefixed).collect())
+    Ok(settings.into_iter().map(unprefixed).collect_map())
 }
 
 /// Returns the defaults of a cluster, which were validated when they were set.

@@ -5,6 +5,7 @@
 //! format of a value must not change.
 
 use super::Config;
+use crate::maps::CollectMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -48,7 +49,7 @@ impl Config {
             ("transaction-timeout-max-ms", ms(self.transaction_timeout_max)),
             ("transactional-id-expiration-ms", ms(self.transactional_id_expiration)),
         ];
-        settings.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+        settings.into_iter().map(|(name, value)| (name.to_owned(), value)).collect_map()
     }
 }
 

@@ -16,6 +16,7 @@ use super::name::{InstanceId, MemberId};
 use super::subscription::{Resolver, Subscription};
 use super::target::{Target, TargetPartitions, TopicShape, Topics};
 use super::visibility::{Catalog, Visibility, remove_hidden};
+use crate::maps::CollectMap;
 use protocol::{Assignor, PartitionId, TopicName, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -69,8 +70,10 @@ impl Planner {
             group.members().filter_map(|(_, member)| member.spec().assignor),
         );
         let assignment = subscriptions.assign(assignor, group, &relevant);
-        let members =
-            assignment.into_iter().map(|(member, set)| (member, TargetPartitions(set))).collect();
+        let members = assignment
+            .into_iter()
+            .map(|(member, set)| (member, TargetPartitions(set)))
+            .collect_map();
         Some(Target { based_on: group.revision(), assignor, topics: relevant, members })
     }
 }
@@ -112,7 +115,10 @@ impl<'a> ResolvedSubscriptions<'a> {
         // Most names are duplicates, so deduplicate the references before cloning.
         let names: BTreeSet<&TopicName> = names.collect();
         let shape = |name: &TopicName| topics.shapes.get(name).map(|it| (name.clone(), *it));
-        Topics { revision: topics.revision, shapes: names.into_iter().filter_map(shape).collect() }
+        Topics {
+            revision: topics.revision,
+            shapes: names.into_iter().filter_map(shape).collect_map(),
+        }
     }
 
     fn exclusions(&self, relevant: &Topics) -> Exclusions {
@@ -123,7 +129,7 @@ impl<'a> ResolvedSubscriptions<'a> {
             let topics: BTreeSet<TopicName> = topics.cloned().collect();
             (!topics.is_empty()).then(|| (key.to_owned(), topics))
         });
-        entries.collect()
+        entries.collect_map()
     }
 
     /// Returns whether the current target gives some member a topic that is hidden from it.
@@ -142,7 +148,7 @@ impl<'a> ResolvedSubscriptions<'a> {
             });
             (name.clone(), numbers.collect::<Vec<_>>())
         };
-        let topics = relevant.shapes.iter().map(unclaimed).collect();
+        let topics = relevant.shapes.iter().map(unclaimed).collect_map();
         let demand = AssignorInput { members: &self.subscribed, topics: &topics, prior: &prior };
         let mut assignment = assignor::assign(assignor, demand);
         for (claim, claimants) in &self.claimed {

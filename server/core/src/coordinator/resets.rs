@@ -12,6 +12,7 @@
 
 use super::apply_limits::RECENT_RESETS_MAX;
 use crate::invariants::{CheckResult, ensure};
+use crate::maps::CollectMap;
 use protocol::TopicPartition;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -81,7 +82,7 @@ impl Resets {
 
     pub(super) fn load<T>(stored: StoredResets, rows: &BTreeMap<TopicPartition, T>) -> Self {
         let marks = rows.keys().cloned().zip(stored.last);
-        let last = marks.filter(|(_, mark)| *mark != ResetMark::default()).collect();
+        let last = marks.filter(|(_, mark)| *mark != ResetMark::default()).collect_map();
         Self { recent: stored.recent, last }
     }
 

@@ -22,6 +22,7 @@ use super::partitions::Partitions;
 use super::readers::topics_in_use;
 use super::sessions::Due;
 use super::target::Topics;
+use crate::maps::CollectMap;
 use protocol::TopicName;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -108,7 +109,7 @@ impl Retention {
             let unused = offsets.iter().map(|(partition, _)| &partition.topic);
             let unused = unused.filter(|topic| !in_use.contains(topic.as_str()));
             let since = |topic: &TopicName| (topic.clone(), *previous.get(topic).unwrap_or(&now));
-            self.unsubscribed.insert(name.clone(), unused.map(since).collect());
+            self.unsubscribed.insert(name.clone(), unused.map(since).collect_map());
         }
     }
 }

@@ -7,6 +7,7 @@
 
 use super::apply_limits::SHAPE_BYTES_MAX;
 use super::name::MemberId;
+use crate::maps::CollectMap;
 use crate::metadata::Image;
 use protocol::{Assignor, TopicName, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -55,7 +56,7 @@ impl Topics {
         let shape = |(name, topic): (&TopicName, &std::sync::Arc<crate::metadata::Topic>)| {
             (name.clone(), TopicShape { id: topic.id, partitions: topic.partition_count() })
         };
-        Self { revision: image.revision(), shapes: image.topics().map(shape).collect() }
+        Self { revision: image.revision(), shapes: image.topics().map(shape).collect_map() }
     }
 
     /// Returns an upper bound on the encoded size.

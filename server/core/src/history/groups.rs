@@ -1,6 +1,7 @@
 //! The first format of a coordinator's checkpoint.
 
 use super::{Entry, Group, GroupName, Groups, Offsets};
+use crate::maps::CollectMap;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,6 +15,6 @@ pub(super) struct CheckpointV1 {
 impl From<CheckpointV1> for Groups {
     fn from(checkpoint: CheckpointV1) -> Self {
         let entry = |(name, (group, offsets))| (name, Entry { group, offsets, ..Entry::default() });
-        Self { entries: checkpoint.entries.into_iter().map(entry).collect(), ..Self::default() }
+        Self { entries: checkpoint.entries.into_iter().map(entry).collect_map(), ..Self::default() }
     }
 }

@@ -15,6 +15,7 @@
 //! stay balanced because the remainder goes to the least loaded brokers.
 
 use super::image::{Image, Topic};
+use crate::maps::CollectMap;
 use raft::NodeId;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -67,7 +68,7 @@ pub fn candidates(image: &Image, growing: Option<&Topic>) -> Vec<Candidate> {
         Load { all_replicas: all.replicas, all_leaders: all.leaders, ..Load::default() }
     };
     let mut loads: BTreeMap<NodeId, Load> =
-        image.brokers().map(|broker| (broker.id, load_of(broker.id))).collect();
+        image.brokers().map(|broker| (broker.id, load_of(broker.id))).collect_map();
     let growing = growing.and_then(|growing| image.topic_of(growing.id));
     for placement in growing.iter().flat_map(|(_, topic)| &topic.partitions) {
         for (position, replica) in placement.replicas.iter().enumerate() {

@@ -11,6 +11,7 @@ use super::aborts::{AbortCursor, AbortIndex};
 use super::copied::CopiedTransactions;
 use crate::compaction::AbortLookup;
 use crate::invariants::{CheckResult, ensure};
+use crate::maps::CollectMap;
 use crate::transaction::{
     AbortedTransaction, Admitted, Gate, GateChange, ProducerEpoch, Ticket, TransactionalId,
 };
@@ -143,7 +144,7 @@ impl PartitionTransactions {
         let applied = self.applied.lock();
         let open = applied.open.iter().filter_map(|(id, it)| Some((*id, it.first_offset?)));
         let copied = applied.copied.spans.open().iter().map(|(id, it)| (*id, it.first_offset));
-        open.chain(copied).collect()
+        open.chain(copied).collect_map()
     }
 
     /// Returns the index of aborts as of now, or `None` if no transaction was ever aborted.

@@ -8,6 +8,7 @@
 //!   answers a repeated request, and may be forgotten.
 //! - A turn belongs to an unfinished record.
 
+use crate::maps::CollectMap;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -81,7 +82,7 @@ impl Marks {
 
     /// Returns the words that overlap `offsets`.
     pub(super) fn around(&self, offsets: &Range<u64>) -> Self {
-        Self(self.words_in(offsets).map(|(start, word)| (*start, *word)).collect())
+        Self(self.words_in(offsets).map(|(start, word)| (*start, *word)).collect_map())
     }
 
     pub(super) fn cancelled_in(&self, offsets: &Range<u64>) -> u64 {

@@ -18,6 +18,7 @@
 use super::jobs::{Jobs, JobsUpdate, Mark};
 use super::schedule::{ScheduleUpdate, StoredSchedule};
 use crate::invariants::{CheckResult, enforce, ensure, is_small};
+use crate::maps::CollectMap;
 use parking_lot::Mutex;
 use rangemap::RangeMap;
 use serde::{Deserialize, Serialize};
@@ -320,7 +321,7 @@ pub(crate) type JobsByCursor = BTreeMap<u64, Jobs>;
 impl QueuesCheckpoint {
     pub(crate) fn take_jobs(&mut self) -> JobsByCursor {
         let all = self.cursors.iter_mut().map(|(id, it)| (*id, std::mem::take(&mut it.jobs)));
-        all.filter(|(_, jobs)| *jobs != Jobs::default()).collect()
+        all.filter(|(_, jobs)| *jobs != Jobs::default()).collect_map()
     }
 
     pub(crate) fn set_jobs(&mut self, all: JobsByCursor) {
@@ -331,7 +332,7 @@ impl QueuesCheckpoint {
 
     pub(crate) fn take_extensions(&mut self) -> Extensions {
         let all = self.cursors.iter_mut().map(|(id, it)| (*id, std::mem::take(&mut it.extension)));
-        all.filter(|(_, extension)| *extension != Extension::default()).collect()
+        all.filter(|(_, extension)| *extension != Extension::default()).collect_map()
     }
 
     pub(crate) fn set_extensions(&mut self, extensions: Extensions) {

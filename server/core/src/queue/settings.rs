@@ -2,6 +2,7 @@
 
 use super::delivery_time::SCHEDULE_MS_MAX;
 use crate::error::{Error, ErrorKind};
+use crate::maps::CollectMap;
 use protocol::TopicName;
 use protocol::api::QueueConfig;
 use serde::{Deserialize, Serialize};
@@ -286,7 +287,7 @@ impl QueueSettings {
             (names::DEAD_LETTER_TOPIC, config.dead_letter_topic.clone()),
             (names::ORDER_BY_KEY, config.order_by_key.map(|value| value.to_string())),
         ];
-        changes.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+        changes.into_iter().map(|(name, value)| (name.to_owned(), value)).collect_map()
     }
 
     /// Returns the settings in the form of the HTTP API.

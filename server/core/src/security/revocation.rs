@@ -17,6 +17,7 @@ use super::certificate::{
 };
 use super::pki_error::PkiError;
 use super::x509::{Certificate, to_pem};
+use crate::maps::CollectMap;
 use jiff::Span;
 use rcgen::{
     CertificateRevocationListParams, KeyIdMethod, RevokedCertParams, SerialNumber, date_time_ymd,
@@ -71,7 +72,9 @@ impl RevocationList {
             der: der.to_vec(),
             signer: signer.cloned(),
             issuer,
-            entries: entries.map(|it| (it.serial().to_bytes_be(), it.revocation_date)).collect(),
+            entries: entries
+                .map(|it| (it.serial().to_bytes_be(), it.revocation_date))
+                .collect_map(),
             edition: (list.crl_number().cloned(), list.last_update().timestamp()),
             next_update: list.next_update().map(|time| time.timestamp()),
         })
@@ -145,7 +148,7 @@ impl CertificateAuthority {
             date_time_ymd(year, month, day)
         };
         let today = date(Span::new());
-        let mut entries: BTreeMap<_, _> = serials.into_iter().map(|it| (it, today)).collect();
+        let mut entries: BTreeMap<_, _> = serials.into_iter().map(|it| (it, today)).collect_map();
         let earlier = previous.iter().flat_map(|list| &list.entries);
         entries.extend(earlier.map(|(serial, time)| (serial.clone(), time.to_datetime())));
         let revoked = entries.iter().map(|(serial, time)| RevokedCertParams {

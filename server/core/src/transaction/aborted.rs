@@ -1,5 +1,6 @@
 //! The aborted transactions of a partition, which its log and the objects of its tier both list.
 
+use crate::maps::CollectMap;
 use protocol::batch::RecordBatch;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -27,7 +28,7 @@ impl AbortedSet {
                 .map(|transaction| {
                     ((transaction.producer_id, transaction.marker_offset), transaction.first_offset)
                 })
-                .collect(),
+                .collect_map(),
         )
     }
 

@@ -13,6 +13,7 @@ use serde::Deserialize;
 use server_broker::FetchFrom;
 use server_core::error::{Error, ErrorKind};
 use server_core::fan_out::FanOut;
+use server_core::maps::CollectMap;
 use std::collections::BTreeMap;
 
 /// The maximum number of partitions that one request counts concurrently.
@@ -47,7 +48,7 @@ pub(super) async fn counts(
     let partition_count = image.topic(&topic)?.partition_count();
     let starts = match &query.offsets {
         Some(text) => parse_starts(text)?,
-        None => (0..partition_count).map(|partition| (partition, Start::Offset(0))).collect(),
+        None => (0..partition_count).map(|partition| (partition, Start::Offset(0))).collect_map(),
     };
     for partition in starts.keys() {
         image.partition(&topic, PartitionId(*partition))?;

@@ -31,6 +31,7 @@ use server_broker::{
 };
 use server_core::client_limits::{Budget, ConcurrencyPermit, ResponseBuffer};
 use server_core::error::{Error, ErrorKind};
+use server_core::maps::CollectMap;
 use server_core::partition::PartitionRead;
 use server_core::record_keys::KeySelector;
 use std::convert::Infallible;
@@ -565,7 +566,7 @@ impl FollowStream {
     fn position(&self) -> EventId {
         let next =
             self.partitions.iter().map(|followed| (followed.fetch.partition.0, followed.next));
-        TopicPosition { tag: Some(self.topic.tag()), next: next.collect() }.into()
+        TopicPosition { tag: Some(self.topic.tag()), next: next.collect_map() }.into()
     }
 }
 

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use server_admin::GuardedChange;
 use server_broker::{Created, MoveRequest, NewTopic};
 use server_core::error::Error;
+use server_core::maps::CollectMap;
 use server_core::security::Operation;
 use server_core::strict_json::SettingText;
 use std::collections::BTreeMap;
@@ -103,7 +104,7 @@ pub(super) async fn create(
     JsonBody(request): JsonBody<TopicToMake>,
 ) -> Result<(StatusCode, Json<TopicSummary>), Error> {
     let TopicToMake { partitions, replication_factor, config, validate_only } = request;
-    let config = config.into_iter().map(|(name, SettingText(value))| (name, value)).collect();
+    let config = config.into_iter().map(|(name, SettingText(value))| (name, value)).collect_map();
     let topic = NewTopic { name, partitions, replication_factor, config, validate_only };
     let deadline = state.deadline(query.timeout_ms)?;
     let created = state.broker.access().create_topic(principal.requester(), topic, deadline).await;
@@ -170,7 +171,7 @@ pub(super) fn settings_as_strings(
     changes: BTreeMap<String, Option<SettingText>>,
 ) -> BTreeMap<String, Option<String>> {
     let text = |value: Option<SettingText>| value.map(|SettingText(text)| text);
-    changes.into_iter().map(|(name, value)| (name, text(value))).collect()
+    changes.into_iter().map(|(name, value)| (name, text(value))).collect_map()
 }
 
 /// Deletes a topic and all its records.

@@ -9,6 +9,7 @@ use protocol::kafka::{
     elect_leaders,
 };
 use server_broker::LeaderRequirement;
+use server_core::maps::CollectMap;
 use server_core::security::Operation;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -81,7 +82,7 @@ pub(crate) async fn log_dirs(
     let image = client.broker().cluster().metadata();
     let requested: Option<BTreeMap<String, Vec<i32>>> = request
         .topics
-        .map(|topics| topics.into_iter().map(|it| (it.topic, it.partitions)).collect());
+        .map(|topics| topics.into_iter().map(|it| (it.topic, it.partitions)).collect_map());
     let mut topics = Vec::new();
     for (name, topic) in image.topics() {
         let requested_partitions = requested.as_ref().map(|requested| requested.get(name.as_str()));

@@ -7,6 +7,7 @@ use crate::state::Client;
 use protocol::kafka::{ErrorCode, alter_configs, incremental_alter_configs};
 use server_admin::GuardedChange;
 use server_broker::{DeclaredSetting, SettingSource};
+use server_core::maps::CollectMap;
 use server_core::metadata::settings::{self, IgnoredSetting, Setting};
 use server_core::security::Operation;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +40,7 @@ pub(crate) async fn alter(
             check_unique_settings(configs.iter().map(|config| &config.name))?;
             let current = current_settings(client, resource_type, &resource_name).await?;
             let mut changes: BTreeMap<String, Option<String>> =
-                configs.into_iter().map(|config| (config.name, config.value)).collect();
+                configs.into_iter().map(|config| (config.name, config.value)).collect_map();
             let omitted: Vec<String> = current
                 .into_iter()
                 .filter(|row| row.source == SettingSource::Own)

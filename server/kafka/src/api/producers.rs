@@ -6,6 +6,7 @@ use crate::lookup::{self, ResolvedTopic};
 use crate::state::Client;
 use protocol::kafka::{ErrorCode, describe_producers, init_producer_id};
 use server_broker::LocalPartition;
+use server_core::maps::CollectMap;
 use server_core::partition::OpenTransaction;
 use server_core::producers::ProducerId;
 use server_core::security::{Operation, ResourceKind};
@@ -102,7 +103,7 @@ fn active_producers(
     let replicas = client.broker().replicas();
     let open = replicas.local_open_transactions(handle);
     let open: BTreeMap<i64, &OpenTransaction> =
-        open.iter().map(|it| (it.producer.id, it)).collect();
+        open.iter().map(|it| (it.producer.id, it)).collect_map();
     let states = replicas.local_producers(handle).into_iter().map(|producer| {
         let transaction = open.get(&producer.id.get());
         let first_offset = transaction.and_then(|it| it.first_offset);

@@ -12,6 +12,7 @@ use server_admin::GuardedChange;
 use server_broker::{Created, DeclaredSetting, NewTopic, ReplicaAssignment, Requester};
 use server_core::error::{Error, ErrorKind};
 use server_core::fan_out::{FanOut, join_all};
+use server_core::maps::CollectMap;
 use server_core::security::quota::QuotaKind;
 use server_core::security::{Operation, ResourceKind, UserName};
 use std::collections::BTreeSet;
@@ -225,7 +226,8 @@ fn new_topic(topic: CreatableTopic, validate_only: bool) -> Result<NewTopic, Top
         let message = format!("{} has no value", valueless.name);
         return Err((ErrorCode::INVALID_CONFIG, message));
     }
-    let config = topic.configs.into_iter().filter_map(|it| Some((it.name, it.value?))).collect();
+    let config =
+        topic.configs.into_iter().filter_map(|it| Some((it.name, it.value?))).collect_map();
     Ok(NewTopic { name, partitions, replication_factor, config, validate_only })
 }
 

@@ -16,6 +16,7 @@ use protocol::batch::{BatchBuilder, Compression};
 use protocol::kafka::{
     ErrorCode, Request, end_txn, find_coordinator, init_producer_id, produce, txn_offset_commit,
 };
+use server_core::maps::CollectMap;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use tokio::time::{Instant, sleep, timeout};
@@ -127,8 +128,10 @@ impl KafkaProducer {
         &mut self,
         batches: Vec<(u32, BatchBuilder)>,
     ) -> Result<(), Failure> {
-        let mut pending: BTreeMap<u32, Bytes> =
-            batches.into_iter().map(|(index, batch)| (index, self.seal(index, batch))).collect();
+        let mut pending: BTreeMap<u32, Bytes> = batches
+            .into_iter()
+            .map(|(index, batch)| (index, self.seal(index, batch)))
+            .collect_map();
         let mut retries = Retries::new(&self.target);
         while !pending.is_empty() {
             let requests = self.produce_requests(&pending);

@@ -15,6 +15,7 @@ use cli::stop::ShutdownSignals;
 use client::{Client, Error, NewTopic};
 use protocol::TopicName;
 use protocol::api::BrokerView;
+use server_core::maps::CollectMap;
 use std::io;
 use std::time::Duration;
 use tokio::time::{Instant, interval};
@@ -60,7 +61,7 @@ pub(crate) async fn create(client: &Client, topic: &TopicName, load: &Load) -> R
     let new_topic = NewTopic {
         partitions: Some(load.partitions),
         replication_factor: load.replication_factor,
-        config: settings.map(|(name, value)| (name.to_owned(), value)).collect(),
+        config: settings.map(|(name, value)| (name.to_owned(), value)).collect_map(),
     };
     client.create(topic, &new_topic).await?;
     Ok(())

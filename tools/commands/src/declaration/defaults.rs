@@ -6,6 +6,7 @@ use copy::declaration::REGISTRY_TOPIC;
 use copy::transfer::plan::built_in;
 use protocol::api::SettingView;
 use server_core::config::check_live;
+use server_core::maps::CollectMap;
 use server_core::metadata::settings::{Setting, Settings};
 use std::collections::BTreeMap;
 
@@ -54,7 +55,7 @@ impl TopicDefaults {
             let value = built_in(&name).filter(|value| *value != default)?;
             Some((name, value.to_owned()))
         };
-        unset.filter_map(exception).collect()
+        unset.filter_map(exception).collect_map()
     }
 
     /// Adds what a file leaves out to its topics.
@@ -95,7 +96,7 @@ fn canonical(values: &Values) -> Values {
     let stored = |(name, value): (&String, &String)| {
         Some((name.clone(), Setting::named(name).ok()?.canonical(value).ok()?))
     };
-    values.iter().filter_map(stored).collect()
+    values.iter().filter_map(stored).collect_map()
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use cli::table::Table;
 use client::{Client, MovePlan};
 use protocol::TopicName;
 use protocol::api::TopicView;
+use server_core::maps::CollectMap;
 use std::collections::BTreeMap;
 
 /// Flags of `ottla topic alter`.
@@ -52,7 +53,7 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let AlterArgs { name, set, delete, replication_factor, wait, guard } = args;
     let mut changes: BTreeMap<String, Option<String>> =
-        setting::by_name(set)?.into_iter().map(|(name, value)| (name, Some(value))).collect();
+        setting::by_name(set)?.into_iter().map(|(name, value)| (name, Some(value))).collect_map();
     for setting in delete {
         if changes.insert(setting.clone(), None).is_some() {
             let message = format!("{setting} is both set and deleted");

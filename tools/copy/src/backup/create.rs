@@ -23,6 +23,7 @@ use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use protocol::api::Inventory;
 use serde::Serialize;
+use server_core::maps::CollectMap;
 use server_core::registry;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -129,7 +130,8 @@ pub async fn create(
             // therefore shorter.
             Some(_) if passes < PASSES_MAX => {
                 let topics = backup.current_snapshot().topics.into_values();
-                previous = topics.filter(|it| !it.is_in_location).map(|it| (it.id, it)).collect();
+                previous =
+                    topics.filter(|it| !it.is_in_location).map(|it| (it.id, it)).collect_map();
                 continue;
             }
             Some(name) => {

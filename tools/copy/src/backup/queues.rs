@@ -9,6 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::{StreamExt, stream};
 use server_core::fan_out::FanOut;
+use server_core::maps::CollectMap;
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
@@ -55,7 +56,7 @@ pub(super) async fn export(
 /// Decodes and verifies the progress in the topics of a backup.
 pub(super) fn load(snapshot: &Snapshot) -> Result<BTreeMap<ProgressKey, SourceProgress>, Error> {
     let names: BTreeMap<Uuid, &String> =
-        snapshot.topics.iter().map(|(name, topic)| (topic.id, name)).collect();
+        snapshot.topics.iter().map(|(name, topic)| (topic.id, name)).collect_map();
     let mut progress = BTreeMap::new();
     for SavedProgress { queue, topic_id, partition, version, content, checksum } in
         &snapshot.queue_progress

@@ -34,6 +34,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use protocol::api::{CopyKind, ImportMode, Inventory, InventoryTopic};
 use schema::SchemaId;
 use serde::Serialize;
+use server_core::maps::CollectMap;
 use server_core::metadata::Settings;
 use server_core::metadata::settings::SCHEMA_REGISTRY_BUILTIN;
 use server_core::registry;
@@ -621,7 +622,7 @@ impl<'a> Restore<'a> {
         plan: &mut Plan<'a>,
     ) -> Result<Vec<SourceTopic>, Error> {
         let existing: BTreeMap<&str, &InventoryTopic> =
-            self.inventory.topics.iter().map(|topic| (topic.name.as_str(), topic)).collect();
+            self.inventory.topics.iter().map(|topic| (topic.name.as_str(), topic)).collect_map();
         let is_same_cluster = self.inventory.cluster_id == self.snapshot.cluster_id;
         let may_have_damage =
             is_same_cluster && Box::pin(holes::may_have_damage(self.session.target())).await;
@@ -775,7 +776,7 @@ impl<'a> Restore<'a> {
             let by_id: BTreeMap<Uuid, &SourceTopic> = topics
                 .values()
                 .filter_map(|topic| Some((*plan.target_ids.get(&topic.id)?, *topic)))
-                .collect();
+                .collect_map();
             for ((group, id, number), (offset, _)) in &existing {
                 let Some(topic) = by_id.get(id) else { continue };
                 let saved = self.snapshot.partition(topic.name.as_str(), *number);
@@ -950,7 +951,7 @@ impl<'a> Restore<'a> {
         });
         let rejected = offsets::commit(
             target,
-            &rows.collect(),
+            &rows.collect_map(),
             offsets::import_mode(self.options.rewind_groups),
         )
         .await?;

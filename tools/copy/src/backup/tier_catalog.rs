@@ -9,6 +9,7 @@ use crate::text::first_names;
 use bucket::Storage;
 use futures::{StreamExt, TryStreamExt, stream};
 use server_core::fan_out::FanOut;
+use server_core::maps::CollectMap;
 use server_core::metadata::Settings;
 use server_core::tier::{
     DELETED_FILE, MANIFESTS_DIR, Manifest, ManifestListing, Object, abandoned_file,
@@ -190,7 +191,7 @@ fn histories_of(id: Uuid, partitions: &BTreeMap<u32, PartitionHistories>) -> Vec
         let chosen = partitions.iter().filter_map(|(number, histories)| {
             Some((*number, histories.get(depth).or(histories.first())?.clone()))
         });
-        let partitions: BTreeMap<_, _> = chosen.collect();
+        let partitions: BTreeMap<_, _> = chosen.collect_map();
         let readable = partitions.values().flatten();
         // For an earlier history, prefer a manifest with active tiering, because the current
         // history may not be tiered.

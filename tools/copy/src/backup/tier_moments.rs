@@ -8,6 +8,7 @@ use crate::declaration::Declaration;
 use crate::error::Error;
 use crate::transfer::offsets::Offsets;
 use bucket::{ErrorKind, Storage};
+use server_core::maps::CollectMap;
 use server_core::tier::{
     MOMENTS_LISTED_MAX, StoredEnds, StoredMoment, decode_checked, moment_directory, moment_path,
     moment_times,
@@ -90,7 +91,7 @@ fn at_moment(
     earlier.cluster = Declaration::default();
     earlier.cluster.topics.clone_from(&current.cluster.topics);
     let names: BTreeMap<_, _> =
-        current.topics.iter().map(|(name, topic)| (topic.id, name)).collect();
+        current.topics.iter().map(|(name, topic)| (topic.id, name)).collect_map();
     earlier.cluster.add_named_offsets(&names, Offsets { rows: moment.offsets, hidden_groups: 0 });
     Some(earlier)
 }

@@ -17,6 +17,7 @@ use client::{AccessRule, Client, Commit, QuotaEntry};
 use protocol::api::InventoryTopic;
 use protocol::{PartitionId, TopicPartition};
 use serde::{Deserialize, Serialize};
+use server_core::maps::CollectMap;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
@@ -137,7 +138,7 @@ impl Declaration {
             };
             (name, declared)
         };
-        let topics = topics.into_iter().map(declare).collect();
+        let topics = topics.into_iter().map(declare).collect_map();
         Ok(Declaration {
             topics,
             queues,
@@ -175,7 +176,8 @@ impl Declaration {
 
     /// Adds the offsets that groups have committed in these topics.
     pub(crate) fn add_offsets(&mut self, topics: &[InventoryTopic], committed: Offsets) {
-        let names: BTreeMap<_, _> = topics.iter().map(|topic| (topic.id, &topic.name)).collect();
+        let names: BTreeMap<_, _> =
+            topics.iter().map(|topic| (topic.id, &topic.name)).collect_map();
         self.add_named_offsets(&names, committed);
     }
 
@@ -203,7 +205,7 @@ impl Declaration {
     pub(crate) async fn read_cluster_wide(&mut self, client: &Client) -> Result<(), Error> {
         let settings =
             client.cluster_config().await?.into_iter().filter(|setting| !setting.is_default);
-        self.settings = settings.map(|setting| (setting.name, setting.value)).collect();
+        self.settings = settings.map(|setting| (setting.name, setting.value)).collect_map();
         for user in client.users().await? {
             self.users.insert(user.name, UserDeclaration { admin: user.admin, roles: user.roles });
         }

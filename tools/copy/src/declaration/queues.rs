@@ -8,6 +8,7 @@ use protocol::api::InventoryTopic;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use server_core::config::plain_value;
+use server_core::maps::CollectMap;
 use server_core::queue::{QUEUE_SETTINGS, QueueSettings};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -103,7 +104,7 @@ impl Declaration {
 impl QueueDeclaration {
     fn to_source(&self) -> Result<SourceQueue, String> {
         let mut topics: BTreeMap<_, _> =
-            self.topics.iter().map(|topic| (topic.clone(), StartOffsets::new())).collect();
+            self.topics.iter().map(|topic| (topic.clone(), StartOffsets::new())).collect_map();
         for (topic, offsets) in &self.offsets {
             let starts = topics
                 .get_mut(topic)

@@ -2,6 +2,7 @@
 
 use crate::error::{Error, ErrorKind};
 use protocol::kafka::{ErrorCode, metadata};
+use server_core::maps::CollectMap;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use tokio::time::Instant;
@@ -57,7 +58,7 @@ impl Layout {
             .brokers
             .iter()
             .map(|broker| (broker.node_id, address(&broker.host, broker.port)));
-        let brokers = brokers.collect();
+        let brokers = brokers.collect_map();
         let mut topics = BTreeMap::new();
         for topic in response.topics {
             let is_hidden = ErrorCode(topic.error_code) == ErrorCode::TOPIC_AUTHORIZATION_FAILED;

@@ -4,6 +4,7 @@
 //! that the copy behaves like the original.
 
 use protocol::kafka::describe_configs::ResourceResult;
+use server_core::maps::CollectMap;
 use server_core::metadata::settings::{
     BATCH_BYTES_MAX, IgnoredSetting, Setting, is_satisfied, registry_topic_settings,
 };
@@ -98,7 +99,7 @@ fn replacement(setting: &Setting, rejected: &str) -> String {
 /// unlimited.
 fn split_timestamp_difference(entries: &[ResourceResult]) -> Vec<ResourceResult> {
     let mut by_name: BTreeMap<&str, ResourceResult> =
-        entries.iter().map(|entry| (entry.name.as_str(), entry.clone())).collect();
+        entries.iter().map(|entry| (entry.name.as_str(), entry.clone())).collect_map();
     if let Some(difference) = by_name.remove(TIMESTAMP_DIFFERENCE) {
         for name in TIMESTAMP_BOUNDS {
             if by_name.get(name).is_none_or(|bound| bound.value == Some(i64::MAX.to_string())) {

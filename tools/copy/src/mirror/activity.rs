@@ -6,6 +6,7 @@ use crate::kafka::{Bound, GroupOffsets, KafkaCluster, PendingCommits};
 use crate::text::first_names;
 use crate::transfer::queues::SourceQueue;
 use protocol::api::InventoryTopic;
+use server_core::maps::CollectMap;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
@@ -46,7 +47,7 @@ impl Snapshot {
             })
             .await?;
         let ends = topics.iter().map(|topic| (topic.name.clone(), (topic.id, end_offsets(topic))));
-        let ends: BTreeMap<_, _> = ends.collect();
+        let ends: BTreeMap<_, _> = ends.collect_map();
         if let Some(missing) = names.iter().find(|name| !ends.contains_key(**name)) {
             return Err(missing_topic_failure(missing));
         }

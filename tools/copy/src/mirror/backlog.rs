@@ -5,6 +5,7 @@ use super::progress::{Backlog, TopicProgress};
 use crate::held_back;
 use client::Client;
 use protocol::{PartitionId, TopicName};
+use server_core::maps::CollectMap;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
@@ -54,5 +55,5 @@ async fn count(source: &Client, topic: &str, lagging: &Lagging) -> Option<BTreeM
         let below = held.map_or(end, |it| it.last_stable_offset.min(end));
         Some((count.partition, Backlog { records: count.records?, below }))
     });
-    Some(backlogs.collect())
+    Some(backlogs.collect_map())
 }

@@ -25,6 +25,7 @@ use crate::transfer::session::SessionOptions;
 use crate::transfer::source::TopicPattern;
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::api::{CopyKind, ImportMode, InventoryTopic, MirrorState};
+use server_core::maps::CollectMap;
 use server_core::registry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -206,7 +207,7 @@ impl Cutover<'_> {
         complete: &mut CopiedEnds,
     ) -> Result<BTreeMap<String, String>, Error> {
         let inventory = self.target.inventory().await?;
-        let copies: BTreeMap<_, _> = inventory.topics.iter().map(|it| (&it.name, it)).collect();
+        let copies: BTreeMap<_, _> = inventory.topics.iter().map(|it| (&it.name, it)).collect_map();
         let pending: Vec<_> = topics.iter().filter(|it| !complete.contains_key(&it.id)).collect();
         let checks = stream::iter(pending).map(async |topic| {
             let Some(copy) = copies.get(&topic.name) else {
@@ -302,7 +303,7 @@ impl Cutover<'_> {
         copies: &CopiedEnds,
     ) -> Result<BTreeMap<String, Vec<String>>, Error> {
         let names = source.topics.iter().filter_map(|it| Some((copies.get(&it.id)?.0, &it.name)));
-        let names: BTreeMap<_, _> = names.collect();
+        let names: BTreeMap<_, _> = names.collect_map();
         let mut deleted = BTreeMap::<String, Vec<String>>::new();
         for (group, id, number) in current.keys().filter(|key| !desired.contains_key(key)) {
             if let Some(topic) = names.get(id).filter(|_| self.source.has_group(group)) {
@@ -328,7 +329,7 @@ impl Cutover<'_> {
         if source.queues.is_empty() {
             return Ok(());
         }
-        let ends = source.topics.iter().map(|it| (it.name.clone(), end_offsets(it))).collect();
+        let ends = source.topics.iter().map(|it| (it.name.clone(), end_offsets(it))).collect_map();
         let plan =
             plan_share_groups(QueueCopyMode::Cutover, &source.queues, ends, self.target).await?;
         self.reporter.plan(&plan.lines())?;

@@ -17,6 +17,7 @@ use client::Call;
 use protocol::api::{ImportMode, InventoryTopic};
 use protocol::path::segment;
 use reqwest::Method;
+use server_core::maps::CollectMap;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
@@ -53,7 +54,7 @@ impl Pairs {
             let id = copy.origin.as_ref()?.source_topic_id;
             (ids.contains(&id) && !is_promoted(copy)).then(|| (copy.id, (copy.name.clone(), id)))
         };
-        Self(target.iter().filter_map(pair).collect())
+        Self(target.iter().filter_map(pair).collect_map())
     }
 
     /// Pairs the topics that a mirror is copying, and the copies that it has yet to resume. `names`
@@ -75,11 +76,11 @@ impl Pairs {
     /// Returns the source's offsets under the ids of the copies.
     pub(super) fn translate(&self, source: &Offsets) -> Rows {
         let copies: BTreeMap<Uuid, Uuid> =
-            self.0.iter().map(|(copy, original)| (original.1, *copy)).collect();
+            self.0.iter().map(|(copy, original)| (original.1, *copy)).collect_map();
         let rows = source.rows.iter().filter_map(|((group, id, number), position)| {
             Some(((group.clone(), *copies.get(id)?, *number), position.clone()))
         });
-        rows.collect()
+        rows.collect_map()
     }
 
     pub(super) fn ahead(&self, source: &Offsets, target: &Offsets) -> Ahead {
@@ -87,7 +88,7 @@ impl Pairs {
         let copied = target.rows.iter().filter(|((_, id, _), _)| self.0.contains_key(id));
         let ahead =
             copied.filter(|(key, (offset, _))| source.get(key).is_none_or(|row| row.0 < *offset));
-        ahead.map(|(key, _)| (key.clone(), source.get(key).cloned())).collect()
+        ahead.map(|(key, _)| (key.clone(), source.get(key).cloned())).collect_map()
     }
 
     /// Returns `TOPIC-PARTITION`.
@@ -102,7 +103,7 @@ impl Pairs {
         ahead: Ahead,
     ) -> Result<Ahead, Error> {
         let rows = ahead.iter().filter_map(|(key, it)| Some((key.clone(), it.clone()?)));
-        let rejected = offsets::commit(target, &rows.collect(), ImportMode::Replace).await?;
+        let rejected = offsets::commit(target, &rows.collect_map(), ImportMode::Replace).await?;
         check_rejected(&rejected)?;
         let mut deleted = BTreeMap::<String, Vec<String>>::new();
         for ((group, id, number), _) in ahead.iter().filter(|(_, it)| it.is_none()) {
@@ -112,7 +113,7 @@ impl Pairs {
         delete_offsets(target, &deleted).await?;
         let is_changed =
             |(group, ..): &GroupPartitionKey| rejected.iter().all(|it| it.group != *group);
-        Ok(ahead.into_iter().filter(|(key, _)| is_changed(key)).collect())
+        Ok(ahead.into_iter().filter(|(key, _)| is_changed(key)).collect_map())
     }
 }
 
@@ -333,7 +334,7 @@ pub(super) fn differences(
             [&before, &after, &target.rows].map(|rows| rows.get(key).map(|row| row.0));
         (!(first.min(last)..=first.max(last)).contains(&copy)).then(|| (key.clone(), [last, copy]))
     });
-    differences.collect()
+    differences.collect_map()
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use protocol::PARTITIONS_MAX;
 use protocol::api::{ImportMode, InventoryTopic};
 use protocol::guard::Verdict;
 use serde::Serialize;
+use server_core::maps::CollectMap;
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 
@@ -70,7 +71,7 @@ pub(super) async fn dry_run(mirror: &Mirror<'_>) -> Result<MirrorDryRun, Error> 
     let copied: CopiedTopics = plans
         .iter()
         .map(|plan| (plan.source.name.to_string(), (plan.source.id, source_ends(plan))))
-        .collect();
+        .collect_map();
     let queues = Box::pin(plan_queues(mirror, &target, copied)).await?;
     mirror.reporter.plan(&queues.lines())?;
     failures.extend(queues.conflicts);
@@ -143,8 +144,10 @@ async fn plan_offsets(
     // A topic that does not exist in the target yet has no id there. Use the source's id, under
     // which the target has no committed offsets either.
     let target_id = |plan: &TopicPlan| plan.existing.map_or(plan.source.id, |(id, _)| id);
-    let copies: CopiedEnds =
-        plans.iter().map(|plan| (plan.source.id, (target_id(plan), source_ends(plan)))).collect();
+    let copies: CopiedEnds = plans
+        .iter()
+        .map(|plan| (plan.source.id, (target_id(plan), source_ends(plan))))
+        .collect_map();
     let target = mirror.session.target();
     let commits = pending_commits(committed, &offsets::read(target).await?, &copies);
     let groups: BTreeSet<&String> = commits.keys().map(|(group, ..)| group).collect();

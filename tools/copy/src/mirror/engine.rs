@@ -20,6 +20,7 @@ use crate::transfer::source::SourceTopic;
 use client::TopicName;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::api::{CopyKind, CopyState, Inventory, InventoryTopic, MirrorState, MirrorView};
+use server_core::maps::CollectMap;
 use server_core::registry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -210,7 +211,8 @@ impl<'a> Mirror<'a> {
         }
         let polled_at = Instant::now();
         let mut cluster = self.session.target().inventory().await?;
-        let topics = cluster.topics.drain(..).map(|topic| (topic.name.clone(), topic)).collect();
+        let topics =
+            cluster.topics.drain(..).map(|topic| (topic.name.clone(), topic)).collect_map();
         let view = Arc::new(TargetView { polled_at, cluster, topics });
         self.target.send_replace(Some(Arc::clone(&view)));
         Ok(view)

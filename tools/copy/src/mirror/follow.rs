@@ -29,6 +29,7 @@ use futures::stream::FuturesUnordered;
 use futures::{StreamExt, stream};
 use protocol::api::{CopyState, InventoryTopic, RoundState};
 use server_core::fan_out::join_all;
+use server_core::maps::CollectMap;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -217,7 +218,8 @@ fn publish(
     senders: &mut SourceTopicSenders,
     topics: Vec<InventoryTopic>,
 ) -> Vec<(String, SourceTopicWatch)> {
-    let mut polled: BTreeMap<_, _> = topics.into_iter().map(|it| (it.name.clone(), it)).collect();
+    let mut polled: BTreeMap<_, _> =
+        topics.into_iter().map(|it| (it.name.clone(), it)).collect_map();
     for (name, sender) in senders.iter() {
         let topic = polled.remove(name);
         sender.send_if_modified(|current| std::mem::replace(current, topic) != *current);

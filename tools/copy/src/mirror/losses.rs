@@ -21,6 +21,7 @@ use client::PartitionId;
 use protocol::api::{Inventory, InventoryTopic};
 use protocol::guard::Verdict;
 use serde::Serialize;
+use server_core::maps::CollectMap;
 use server_core::registry::limits::LOADED_BYTES_MAX;
 use server_core::registry::{self, Review};
 use server_core::tasks::blocking;
@@ -149,8 +150,9 @@ impl<'a> Account<'a> {
         target: &Inventory,
         positions: &Offsets,
     ) {
-        let copies: BTreeMap<&String, _> = target.topics.iter().map(|it| (&it.name, it)).collect();
-        let topics: BTreeMap<_, _> = topics.iter().map(|it| (it.id, it)).collect();
+        let copies: BTreeMap<&String, _> =
+            target.topics.iter().map(|it| (&it.name, it)).collect_map();
+        let topics: BTreeMap<_, _> = topics.iter().map(|it| (it.id, it)).collect_map();
         for ((group, id, number), (offset, _)) in &committed.rows {
             let ends_of =
                 |topic: &InventoryTopic| *topic.partitions.get(usize::try_from(*number).ok()?)?;
@@ -282,7 +284,8 @@ impl<'a> Account<'a> {
     /// Finds the promoted topics among `names` that lack records of the source.
     pub(super) async fn check_promoted(&mut self, names: &BTreeSet<&str>) -> Result<(), Error> {
         let copies = self.target.inventory().await?.topics;
-        let copies: BTreeMap<&String, _> = copies.iter().map(|copy| (&copy.name, copy)).collect();
+        let copies: BTreeMap<&String, _> =
+            copies.iter().map(|copy| (&copy.name, copy)).collect_map();
         let source = if self.source.kafka().is_some() { "Kafka" } else { "the source" };
         let topics = self.source.poll(&|name| names.contains(name)).await?.topics;
         self.check_hidden_topics(names.clone(), &topics).await?;

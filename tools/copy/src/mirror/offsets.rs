@@ -20,6 +20,7 @@ use crate::transfer::offsets::Offsets;
 use crate::transfer::remote::CONCURRENT_REQUESTS_MAX;
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::api::{DIVERGED_GROUPS_MAX, InventoryTopic, RoundState};
+use server_core::maps::CollectMap;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -149,7 +150,7 @@ impl OffsetFollower {
             let copies = copied_ends(mirror);
             self.rewinds.remember(&desired_commits(source.clone(), &copies), target);
             let topics = mirror.source.poll(mirror.options.is_selected).await?.topics;
-            let names: BTreeMap<_, _> = topics.into_iter().map(|it| (it.id, it.name)).collect();
+            let names: BTreeMap<_, _> = topics.into_iter().map(|it| (it.id, it.name)).collect_map();
             let pairs = Pairs::of_copies(mirror, &copies, |id| names.get(id).cloned());
             // Discard the waiting offsets after a rewind in the source, because committing them
             // would undo it.
@@ -268,7 +269,7 @@ pub(super) fn start_offsets(
     target: &Offsets,
     copies: &CopiedEnds,
 ) -> Offsets {
-    let topics: BTreeMap<_, _> = topics.iter().map(|topic| (topic.id, topic)).collect();
+    let topics: BTreeMap<_, _> = topics.iter().map(|topic| (topic.id, topic)).collect_map();
     source.rows.retain(|(group, topic, partition), (offset, metadata)| {
         let Some((copy, _)) = copies.get(topic) else { return false };
         let number = usize::try_from(*partition).unwrap_or(usize::MAX);

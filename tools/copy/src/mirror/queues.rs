@@ -10,6 +10,7 @@ use crate::transfer::queue_plan::{QueueCopyMode, QueuePlan, QueuePlanner, QueueS
 use crate::transfer::queues::{ClusterQueues, SourceQueue, topic_ids};
 use crate::transfer::remote::RemoteCluster;
 use protocol::api::QueueSummary;
+use server_core::maps::CollectMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -49,7 +50,7 @@ async fn plan_from_kafka(
     if groups.queues.is_empty() && groups.denied.is_empty() {
         return Ok(None);
     }
-    let ends = copied.into_iter().map(|(name, (_, ends))| (name, ends)).collect();
+    let ends = copied.into_iter().map(|(name, (_, ends))| (name, ends)).collect_map();
     let target = mirror.session.target();
     let mut plan =
         plan_share_groups(QueueCopyMode::ShareGroup, &groups.queues, ends, target).await?;
@@ -114,7 +115,7 @@ async fn plan_current(mirror: &Mirror<'_>) -> Result<Option<QueuePlan>, Error> {
     };
     let source = ClusterQueues::read(cluster).await?;
     let copied = copied_topics(mirror);
-    let ids = copied.iter().map(|(name, (id, _))| (name.clone(), *id)).collect();
+    let ids = copied.iter().map(|(name, (id, _))| (name.clone(), *id)).collect_map();
     Box::pin(remove_stale(mirror, cluster, &source, &ids)).await?;
     if source.is_empty() {
         return Ok(None);
@@ -126,7 +127,7 @@ async fn plan_current(mirror: &Mirror<'_>) -> Result<Option<QueuePlan>, Error> {
 fn copied_topics(mirror: &Mirror<'_>) -> CopiedTopics {
     let progress = mirror.progress();
     let topics = progress.topics.iter().filter(|(_, topic)| !topic.is_promoted);
-    topics.filter_map(|(name, it)| Some((name.clone(), (it.ids?.0, it.ends.clone())))).collect()
+    topics.filter_map(|(name, it)| Some((name.clone(), (it.ids?.0, it.ends.clone())))).collect_map()
 }
 
 /// Copies the queues once, and returns the failures of individual queues.

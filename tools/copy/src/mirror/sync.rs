@@ -8,6 +8,7 @@ use crate::error::{Error, ErrorKind};
 use crate::transfer::cluster_state::{ClusterStateKind, ClusterWideState, ClusterWideStatePlan};
 use crate::transfer::offsets::{self, CommittedPosition, GroupPartitionKey, Offsets};
 use protocol::api::RefusedGroup;
+use server_core::maps::CollectMap;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
@@ -21,7 +22,7 @@ pub(super) type CopiedEnds = BTreeMap<Uuid, (Uuid, Vec<u64>)>;
 pub(super) fn copied_ends(mirror: &Mirror<'_>) -> CopiedEnds {
     let progress = mirror.progress();
     let copied = progress.topics.values().filter_map(|it| Some((it.ids?, it.ends.clone())));
-    copied.map(|((source, target), ends)| (source, (target, ends))).collect()
+    copied.map(|((source, target), ends)| (source, (target, ends))).collect_map()
 }
 
 /// Returns the commits that advance the target's groups to their offsets in the source, clamped to
@@ -48,7 +49,7 @@ pub(super) fn desired_commits(
             let end = *ends.get(usize::try_from(partition).ok()?)?;
             Some(((group, *id, partition), (offset.min(end), metadata)))
         });
-    commits.collect()
+    commits.collect_map()
 }
 
 /// Commits the source's group offsets for the topics being copied, and updates the cached offsets

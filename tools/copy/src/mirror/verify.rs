@@ -15,6 +15,7 @@ use crate::transfer::source::{SourceTopic, TopicPattern, visible_config};
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::api::{CopyState, InventoryTopic};
 use serde::Serialize;
+use server_core::maps::CollectMap;
 use server_core::metadata::Settings;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -81,7 +82,7 @@ pub async fn verify(
     let mut account = Account::new(source, target);
     let names = account.copies(&copies, &is_selected).into_iter().map(|copy| copy.name.as_str());
     account.check_hidden_topics(names.collect(), &view.topics).await?;
-    let copies: BTreeMap<&String, _> = copies.iter().map(|copy| (&copy.name, copy)).collect();
+    let copies: BTreeMap<&String, _> = copies.iter().map(|copy| (&copy.name, copy)).collect_map();
     let mut result = Verification { topics: view.topics.len(), ..Verification::default() };
     let mut pairs = Vec::new();
     for topic in view.topics {
@@ -163,7 +164,7 @@ async fn compare_offsets(
         let current = offsets::read(target).await?;
         let differences =
             diverged::differences(&pairs, [&before, &source.offsets().await?], &current);
-        let mut related = differences.keys().map(|key| (key.clone(), None)).collect();
+        let mut related = differences.keys().map(|key| (key.clone(), None)).collect_map();
         diverged::drop_unrelated(source, target, &mut related).await?;
         if !related.is_empty() && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;

@@ -11,6 +11,7 @@ use crate::transfer::plan::is_promoted;
 use crate::transfer::source::TopicPattern;
 use protocol::api::InventoryTopic;
 use protocol::guard::Verdict;
+use server_core::maps::CollectMap;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Account<'_> {
@@ -44,7 +45,8 @@ impl Account<'_> {
         positions: &Offsets,
     ) -> Result<(), Error> {
         let pending = copies.iter().filter(|copy| !is_promoted(copy));
-        let pending: BTreeMap<_, _> = pending.map(|copy| (copy.id, copy.name.as_str())).collect();
+        let pending: BTreeMap<_, _> =
+            pending.map(|copy| (copy.id, copy.name.as_str())).collect_map();
         let queues = queues_on(self.target, &pending.values().copied().collect()).await?;
         let rows = positions.rows.keys().filter(|(_, topic, _)| pending.contains_key(topic));
         let mut groups: BTreeSet<&String> = rows.map(|(group, ..)| group).collect();

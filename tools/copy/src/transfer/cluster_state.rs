@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use protocol::ErrorCause;
 use protocol::api::{Inventory, UserCredentials};
 use server_core::config::check_live;
+use server_core::maps::CollectMap;
 use server_core::security::{Password, UserName};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,7 +56,7 @@ pub(crate) struct ClusterWideStatePlan {
 pub(crate) fn quotas_by_entity(quotas: Vec<QuotaEntry>) -> BTreeMap<QuotaKey, QuotaEntry> {
     let entity =
         |quota: &QuotaEntry| (quota.user.clone(), quota.client_id.clone(), quota.ip.clone());
-    quotas.into_iter().map(|quota| (entity(&quota), quota)).collect()
+    quotas.into_iter().map(|quota| (entity(&quota), quota)).collect_map()
 }
 
 /// Formats the entity that a quota applies to, such as `user alice, client app`.
@@ -286,7 +287,7 @@ impl ClusterWideStatePlan {
         let upserts = self.upserts.settings.iter();
         let upserts = upserts.map(|(name, value)| (name.clone(), Some(value.clone())));
         let removals = self.removals.settings.keys().map(|name| (name.clone(), None));
-        upserts.chain(removals).collect()
+        upserts.chain(removals).collect_map()
     }
 
     /// Fails if [`Self::apply_settings`] would be refused, and changes nothing.

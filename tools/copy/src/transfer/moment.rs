@@ -5,6 +5,7 @@ use super::remote::RemoteCluster;
 use crate::error::Error;
 use client::Call;
 use protocol::api::{self, MomentEnds};
+use server_core::maps::CollectMap;
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
@@ -32,9 +33,9 @@ impl Moment {
                 .topics
                 .into_iter()
                 .map(|topic| (topic.id, (topic.name, topic.partitions)))
-                .collect(),
+                .collect_map(),
             offsets: Offsets {
-                rows: rows.collect(),
+                rows: rows.collect_map(),
                 hidden_groups: moment.hidden_groups.unwrap_or(0),
             },
         })

@@ -14,6 +14,7 @@ use planted::planted;
 use protocol::api::{
     CopyKind, CopyShape, CopyState, EpochStart, InventoryTopic, PartitionEnds, TransactionSpans,
 };
+use server_core::maps::CollectMap;
 use server_core::metadata::settings::{self, Setting, is_satisfied};
 use std::collections::BTreeMap;
 use uuid::Uuid;
@@ -387,7 +388,7 @@ pub fn setting_changes(
         .filter(|(key, value)| !is_satisfied(key, current.get(*key).map(String::as_str), value));
     let updates = updates.map(|(key, value)| (key.clone(), Some(value.clone())));
     let reset = current.keys().filter(|key| !desired.contains_key(*key));
-    updates.chain(reset.map(|key| (key.clone(), None))).collect()
+    updates.chain(reset.map(|key| (key.clone(), None))).collect_map()
 }
 
 /// Returns the changes that give a copy its source's settings. The copy may keep a built-in value

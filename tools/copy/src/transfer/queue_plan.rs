@@ -31,6 +31,7 @@ use client::queue::{QueueOffset, QueueSpec};
 use futures::{StreamExt, stream};
 use protocol::api::{ProgressStatus, QueuePartitionView, QueueView};
 use server_core::fan_out::FanOut;
+use server_core::maps::CollectMap;
 use server_core::queue::{SettingChanges, names};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -157,7 +158,7 @@ impl QueuePlanner {
         };
         let mut topics = current.map_or_default(|view| view.summary.topics.clone());
         let rows = current.into_iter().flat_map(|view| &view.partitions);
-        let rows: BTreeMap<_, _> = rows.map(|row| ((&row.topic, row.partition), row)).collect();
+        let rows: BTreeMap<_, _> = rows.map(|row| ((&row.topic, row.partition), row)).collect_map();
         let has_unavailable = current.is_some_and(|view| view.summary.unavailable_partitions > 0);
         for (topic, starts) in &source.topics {
             let Some(ends) = self.ends.get(topic) else { continue };
@@ -313,7 +314,7 @@ pub fn setting_changes(
         .keys()
         .chain(desired.keys())
         .filter(|name| current.get(*name) != desired.get(*name));
-    changed.map(|name| (name.clone(), desired.get(name).cloned())).collect()
+    changed.map(|name| (name.clone(), desired.get(name).cloned())).collect_map()
 }
 
 impl QueueCopyMode {

@@ -9,6 +9,7 @@ use protocol::api::ProgressStatus;
 use protocol::path::segment;
 use reqwest::Method;
 use serde::Deserialize;
+use server_core::maps::CollectMap;
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
@@ -65,7 +66,7 @@ pub(crate) async fn statuses(
         topic: status.topic.clone(),
         partition: status.partition,
     };
-    Ok(partitions.into_iter().map(|status| (key(&status), status)).collect())
+    Ok(partitions.into_iter().map(|status| (key(&status), status)).collect_map())
 }
 
 impl ProgressKey {

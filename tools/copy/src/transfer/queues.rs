@@ -11,6 +11,7 @@ use client::Backoff;
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::api::{QueuePartitionView, QueueView};
 use server_core::fan_out::FanOut;
+use server_core::maps::CollectMap;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -79,7 +80,7 @@ impl ClusterQueues {
             };
             Some((key, progress))
         });
-        progress.collect()
+        progress.collect_map()
     }
 
     /// Returns the partitions that have a start offset, but whose progress is unknown.
@@ -103,7 +104,7 @@ impl ClusterQueues {
         let queues = self.views.iter().filter_map(|(name, view)| {
             let selected = view.summary.topics.iter().filter(|topic| topics.contains_key(*topic));
             let mut starts: BTreeMap<_, _> =
-                selected.map(|topic| (topic.clone(), StartOffsets::new())).collect();
+                selected.map(|topic| (topic.clone(), StartOffsets::new())).collect_map();
             for row in &view.partitions {
                 if let Some(starts) = starts.get_mut(&row.topic)
                     && self.topic_ids.get(&row.topic) == topics.get(&row.topic)
@@ -116,7 +117,7 @@ impl ClusterQueues {
                 (name.clone(), SourceQueue { config: view.overrides.clone(), topics: starts })
             })
         });
-        queues.collect()
+        queues.collect_map()
     }
 }
 
@@ -174,7 +175,7 @@ pub(crate) async fn topic_ids(
     remote: &RemoteCluster,
 ) -> Result<BTreeMap<String, Uuid>, client::Error> {
     let topics = remote.retry(|| remote.client().topics()).await?;
-    Ok(topics.into_iter().map(|topic| (topic.name, topic.id)).collect())
+    Ok(topics.into_iter().map(|topic| (topic.name, topic.id)).collect_map())
 }
 
 /// Describes those of the named queues that exist.
@@ -185,7 +186,7 @@ pub(crate) async fn describe_all(
     let deadline = Instant::now() + LEADER_WAIT;
     let views = stream::iter(names).map(|name| describe(remote, name, deadline));
     let views: Vec<_> = views.in_any_order(CONCURRENT_REQUESTS_MAX).try_collect().await?;
-    Ok(views.into_iter().flatten().map(|view| (view.summary.name.clone(), view)).collect())
+    Ok(views.into_iter().flatten().map(|view| (view.summary.name.clone(), view)).collect_map())
 }
 
 async fn describe(

@@ -12,6 +12,7 @@ use protocol::api::{
 };
 use reqwest::Method;
 use server_core::fan_out::FanOut;
+use server_core::maps::CollectMap;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -200,7 +201,7 @@ impl<'a> Session<'a> {
             kind: self.kind,
             source_cluster_id: plan.source.cluster_id,
             source_topic_id: plan.source.id,
-            epochs: epochs.map(|(number, plan)| (number, plan.epochs.clone())).collect(),
+            epochs: epochs.map(|(number, plan)| (number, plan.epochs.clone())).collect_map(),
             target: match plan.existing {
                 None => ClaimTarget::Create(plan.shape.clone()),
                 Some((id, _)) if may_be_promoted => ClaimTarget::Adopt(id),

@@ -6,6 +6,7 @@ use super::record::{EventPosition, Fact, Record, Report, Reports};
 use jiff::Timestamp;
 use serde::Serialize;
 use server_core::event_gaps::GapReason;
+use server_core::maps::CollectMap;
 use std::collections::BTreeMap;
 
 /// A period for which events may be missing. It has all fields of an event, so that a stream can
@@ -152,7 +153,8 @@ fn unobserved(reports: &Reports, position: &EventPosition) -> Vec<EventGap> {
             .then(|| EventGap::new(GapReason::Unobserved, 0, at_ms, text).starting_at(from_ms))
     };
     let ends = nodes.iter().flatten().map(|(_, end)| end.event.at_ms);
-    let gaps: BTreeMap<i64, EventGap> = ends.filter_map(|at| Some((at, gap_until(at)?))).collect();
+    let gaps: BTreeMap<i64, EventGap> =
+        ends.filter_map(|at| Some((at, gap_until(at)?))).collect_map();
     gaps.into_values().collect()
 }
 

@@ -5,6 +5,7 @@ use super::outages;
 use super::record::{EventPosition, Fact, Record, Reports};
 use protocol::api::EventView;
 use server_core::event_gaps::GapReason;
+use server_core::maps::CollectMap;
 
 /// The history after a position.
 #[derive(Debug)]
@@ -64,5 +65,5 @@ pub(crate) fn position_after(reports: &Reports, id: &str) -> Option<EventPositio
         let passed = report.as_ref()?.records.iter().take_while(is_passed);
         Some((*node, passed.last()?.key()))
     });
-    Some(EventPosition { since_ms: 0, last: last.collect() })
+    Some(EventPosition { since_ms: 0, last: last.collect_map() })
 }

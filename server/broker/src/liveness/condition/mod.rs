@@ -19,6 +19,7 @@ use protocol::api::{HealthProblemKind, HealthReport};
 use raft::{NodeId, Unfit};
 use serde::{Deserialize, Serialize};
 use server_core::fan_out::join_all;
+use server_core::maps::CollectMap;
 use server_core::metadata::METADATA_GROUP;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -215,7 +216,7 @@ impl Liveness {
             reports.insert(broker, (requested_at, condition));
         }
         let unfit = reports.iter().filter_map(|(id, (_, it))| Some((*id, it.unfit()?)));
-        self.router.node().set_unfit(unfit.collect());
+        self.router.node().set_unfit(unfit.collect_map());
     }
 
     /// Updates the condition of a peer.

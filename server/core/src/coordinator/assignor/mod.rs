@@ -23,6 +23,7 @@ mod sticky;
 
 use super::name::MemberId;
 use super::partitions::Partitions;
+use crate::maps::CollectMap;
 use protocol::{Assignor, PartitionId, TopicName, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,7 +57,7 @@ pub fn elect_assignor(votes: impl Iterator<Item = Assignor>) -> Assignor {
 /// may be empty.
 pub fn assign(assignor: Assignor, input: AssignorInput<'_>) -> Assignment {
     let mut assignment: Assignment =
-        input.members.keys().map(|member| (member.clone(), Partitions::new())).collect();
+        input.members.keys().map(|member| (member.clone(), Partitions::new())).collect_map();
     let owners = match assignor {
         Assignor::Sticky => sticky::assign(input),
         Assignor::RoundRobin => round_robin::assign(input),

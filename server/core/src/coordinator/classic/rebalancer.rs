@@ -11,6 +11,7 @@ use super::messages::{
 };
 use super::{ClassicGroup, ClassicMember};
 use crate::coordinator::limits::{JOINING_BYTES_MAX, MEMBERS_MAX, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
+use crate::maps::CollectMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -85,7 +86,7 @@ impl Rebalancer {
     /// Restores a group from its replicated state. Every member starts with a full session timeout.
     pub fn restore(group: ClassicGroup, initial_delay: Duration, now: Instant) -> Self {
         let sessions =
-            group.members.keys().map(|id| (id.clone(), MemberRuntimeState::new(now))).collect();
+            group.members.keys().map(|id| (id.clone(), MemberRuntimeState::new(now))).collect_map();
         let state = if group.members.is_empty() { State::Empty } else { State::Stable };
         Self {
             group,

@@ -24,6 +24,7 @@ use server_core::client_limits::{Budget, ConcurrencyPermit, ResponseBuffer};
 use server_core::coordinator::resets::{LaterResets, ResetMark};
 use server_core::coordinator::{Committer, GroupName, MemberAssignment, MemberId};
 use server_core::error::{Error, ErrorKind};
+use server_core::maps::CollectMap;
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -237,7 +238,7 @@ impl GroupStream {
     /// starts at the committed offsets, which may be lower.
     fn received(&self) -> Positions {
         let all = self.resume_from.iter().chain(&self.position);
-        all.map(|(at, next)| (at.clone(), *next)).collect()
+        all.map(|(at, next)| (at.clone(), *next)).collect_map()
     }
 
     /// Returns the latest reset, and the positions in `resume_from` that resets have overruled.

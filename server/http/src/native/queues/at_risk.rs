@@ -15,6 +15,7 @@ use serde::Deserialize;
 use server_admin::{Consent, GuardedChange};
 use server_core::coordinator::GroupName;
 use server_core::error::{Error, ErrorKind};
+use server_core::maps::CollectMap;
 use server_core::security::ResourceKind;
 use server_core::strict_json::SettingText;
 use std::collections::BTreeMap;
@@ -71,7 +72,7 @@ pub(super) async fn count(
             let place = |kept: &FirstKept| {
                 (TopicPartition::new(topic.clone(), PartitionId(kept.partition)), kept.offset)
             };
-            let starts = offsets.iter().map(place).collect();
+            let starts = offsets.iter().map(place).collect_map();
             match queue {
                 Some(queue) => GuardedChange::ResetQueue(GroupName::new(&queue)?, starts),
                 None => GuardedChange::Trim(starts),

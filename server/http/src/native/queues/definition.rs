@@ -17,6 +17,7 @@ use server_admin::GuardedChange;
 use server_broker::{FetchFrom, QueueEdit};
 use server_core::coordinator::GroupName;
 use server_core::error::{Error, ErrorKind};
+use server_core::maps::CollectMap;
 use server_core::queue::{QUEUE_SETTINGS, QueueSettings, SettingChanges, names};
 use server_core::security::Operation;
 use server_core::strict_json::SettingText;
@@ -180,7 +181,7 @@ pub(super) async fn declare(
         .iter()
         .filter(|setting| setting.field.is_some() || definition.overrides.is_some())
         .map(|setting| (setting.name.to_owned(), None))
-        .collect();
+        .collect_map();
     let edit = QueueEdit {
         creates: true,
         ..definition.authorized_edit(&state, &principal, &name, defaults)?

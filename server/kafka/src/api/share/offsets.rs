@@ -14,6 +14,7 @@ use server_admin::GuardedChange;
 use server_broker::{FetchFrom, QueueEdit};
 use server_core::coordinator::GroupName;
 use server_core::error::ErrorKind;
+use server_core::maps::CollectMap;
 use server_core::metadata::{Image, Queue};
 use server_core::security::{Operation, ResourceKind};
 use std::collections::BTreeMap;
@@ -58,7 +59,7 @@ async fn describe_group(
         Err(error) => return Err(coordinator_error(error)),
     };
     let views: BTreeMap<_, _> =
-        views.iter().map(|view| ((view.topic.as_str(), view.partition), view)).collect();
+        views.iter().map(|view| ((view.topic.as_str(), view.partition), view)).collect_map();
     let requested = requested.or_else(|| Some(visible_topics(client, &image, queue.as_ref()?)));
     let mut topics = Vec::new();
     for describe::RequestTopic { topic_name, partitions: indexes } in requested.unwrap_or_default()
