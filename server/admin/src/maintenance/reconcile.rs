@@ -102,7 +102,7 @@ impl Reconciler {
             return false;
         }
         let opened = if image.is_coordinator(group) {
-            let opened = self.groups.open(spec).await;
+            let opened = Arc::clone(&self.groups).open(spec).await;
             opened.map(|(replica, state)| self.transactions.add_coordinator(replica, state))
         } else {
             self.replicas.open(spec).await

@@ -28,6 +28,7 @@ use server_core::coordinator::{
 use server_core::error::{Error, ErrorKind};
 use server_core::fan_out::FanOut;
 use server_core::stages::{self, Stage, propose};
+use server_core::tasks::boxed;
 use server_core::transaction::Gate;
 use std::io;
 use std::sync::Arc;
@@ -383,10 +384,8 @@ impl CoordinatorContext<'_> {
 impl ConsumerGroups {
     /// Opens a coordinator's replica and starts its timer tasks, which run until it is closed.
     /// Returns the replica and its transactions.
-    pub async fn open(
-        self: &Arc<Self>,
-        spec: GroupSpec,
-    ) -> io::Result<(Group, TransactionsReader)> {
+    #[boxed]
+    pub async fn open(self: Arc<Self>, spec: GroupSpec) -> io::Result<(Group, TransactionsReader)> {
         let id = spec.id;
         let (machine, groups) = CoordinatorMachine::new();
         let transactions = machine.transactions();
@@ -401,7 +400,7 @@ impl ConsumerGroups {
         coordinators.insert(id, Arc::clone(&coordinator));
         drop(coordinators);
         self.tasks.spawn("coordinator sessions", Arc::clone(&coordinator).run_session_clock());
-        self.tasks.spawn("coordinator", Arc::clone(self).run_timers(coordinator));
+        self.tasks.spawn("coordinator", Arc::clone(&self).run_timers(coordinator));
         Ok((group, transactions))
     }
 
