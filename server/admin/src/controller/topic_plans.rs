@@ -7,8 +7,8 @@ use crate::planner::creation::{self, NewPartitions};
 use protocol::api::TopicSummary;
 use protocol::{TopicName, canonical};
 use server_broker::cluster::{
-    Created, NewTopic, Plan, ReplicaAssignment, check_growth, check_partitions, check_registry,
-    count, summary, topic_settings, with_defaults,
+    Created, NewTopic, Plan, ReplicaAssignment, check_growth, check_keeps_dead_letters,
+    check_partitions, check_registry, count, summary, topic_settings, with_defaults,
 };
 use server_broker::text::pluralize;
 use server_core::config::{Config, TopicSettings};
@@ -41,6 +41,8 @@ pub(crate) fn plan_create(
     let partitions = new.partitions.unwrap_or(defaults.new_topic_partitions);
     check_partitions(image, &new.name, partitions)?;
     check_registry(&Settings::of(settings.clone()), Some((&new.name, partitions)))?;
+    // A queue keeps the name of a dead-letter topic that was deleted.
+    check_keeps_dead_letters(image, &new.name, &Settings::of(settings.clone()))?;
     let factor = replication_factor(snapshot.broker_count(image), new)?;
     let subject = format!("topic {}", new.name);
     let placement = if let Some(assignment) = assignment {

@@ -47,8 +47,8 @@ pub(crate) use queue_plans::{QueueChange, QueueOffsets};
 pub use readiness::{NOT_CAUGHT_UP, Unready, UnreadyPart};
 pub use request::{Created, NewTopic, count};
 pub use settings::{
-    check_growth, check_partitions, check_registry, cluster_settings, topic_changes,
-    topic_settings, with_defaults,
+    check_growth, check_keeps_dead_letters, check_partitions, check_registry, cluster_settings,
+    topic_changes, topic_settings, with_defaults,
 };
 
 use crate::liveness::Liveness;

@@ -95,7 +95,28 @@ pub fn topic_changes(
     for queue in image.queues().filter(|queue| queue.topics.contains_key(&topic.id)) {
         check_delay(queue, name, &settings)?;
     }
+    // A topic that is compacted already must stay changeable.
+    if topic.settings.cleaning().is_none() {
+        check_keeps_dead_letters(image, name, &settings)?;
+    }
     Ok(changes)
+}
+
+/// Fails if a queue writes its dead letters to the topic `name`, and `settings` would compact them.
+pub fn check_keeps_dead_letters(
+    image: &Image,
+    name: &TopicName,
+    settings: &Settings,
+) -> Result<(), Error> {
+    let has_letters = image.queues().any(|it| it.settings.dead_letter_topic.as_ref() == Some(name));
+    if has_letters && settings.cleaning().is_some() {
+        let message = format!(
+            "topic {name} cannot be compacted, because a queue writes its dead letters to it; give \
+             the queue another dead-letter topic first"
+        );
+        return Err(Error::new(ErrorKind::InvalidSettings, message));
+    }
+    Ok(())
 }
 
 /// Returns the settings of a new topic: the requested ones on top of the cluster's defaults, with
