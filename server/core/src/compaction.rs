@@ -22,9 +22,9 @@
 //!
 //! A tombstone stays for `delete.retention.ms` after every replica has compacted past it.
 //!
-//! Segments that `min.compaction.lag.ms` still protects do not count. Records that
-//! `max.compaction.lag.ms` makes overdue are compacted regardless of this table, even in the active
-//! segment, which each replica then seals.
+//! Segments that `min.compaction.lag.ms` still protects do not count, nor do those that a queue
+//! [needs](crate::removal). Records that `max.compaction.lag.ms` makes overdue are compacted
+//! regardless of this table, even in the active segment, which each replica then seals.
 //!
 //! Offsets never change. A batch keeps its offset range, and a batch that loses all its records is
 //! reduced to its header. Once most of a prefix consists of such headers and of commands, the

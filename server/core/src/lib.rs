@@ -9,7 +9,8 @@
 //!   idempotency_archive    the idempotency keys that have left a partition's or coordinator's state
 //!   queue                  the progress of work queues in a partition
 //!   registry               the subjects and schemas of the schema registry
-//!   retention compaction   which records are kept
+//!   removal                which records may go, and who they wait for
+//!   retention compaction   the limits by age, by size and by key
 //!   tier                   the records that are kept in a bucket
 //!   security               authentication and authorization
 //!   client_limits          client connections and their memory limits
@@ -46,6 +47,7 @@ pub mod queue;
 pub mod record_keys;
 mod records;
 pub mod registry;
+pub mod removal;
 pub mod retention;
 pub mod security;
 pub mod shared_rounds;

@@ -75,22 +75,6 @@ impl Retention {
         (start > log.log_start).then_some(start)
     }
 
-    /// Returns how far a log is trimmed if its readers need the records from `needed` on. Only the
-    /// `chosen` part of these limits removes such records.
-    pub fn trim_for_readers(
-        &self,
-        chosen: &Self,
-        log: Extent<'_>,
-        needed: Offset,
-        now_ms: i64,
-    ) -> Option<Offset> {
-        let unneeded = Extent { high_watermark: log.high_watermark.min(needed), ..log };
-        let by_age = Self { bytes: None, ..*self }.trim_to(unneeded, now_ms);
-        // The size limit applies to the log after the age limit.
-        let log = Extent { log_start: by_age.unwrap_or(log.log_start), ..log };
-        chosen.trim_to(log, now_ms).or(by_age)
-    }
-
     /// Returns when the records of a log would be removed if it received no others.
     pub fn removals(&self, log: Extent<'_>) -> Removals {
         let sealed = log.sealed.iter().map(|end| (end, true));
@@ -298,27 +282,6 @@ mod tests {
             };
             assert_eq!(trim_if_appended_at(NOW - 500), None, "{timestamp}");
             assert_eq!(trim_if_appended_at(NOW - 501), Some(Offset::new(10)), "{timestamp}");
-        }
-    }
-
-    #[test]
-    fn only_a_chosen_limit_removes_records_that_a_reader_needs() {
-        let sealed: Vec<_> = SEGMENTS.iter().map(|&(end, time)| segment(end, time)).collect();
-        let (log_start, high_watermark) = (Offset::ZERO, Offset::new(40));
-        let log = Extent { sealed: &sealed, active: None, log_start, high_watermark };
-        let default = by_age(6_500);
-        for (chosen, needed, expected) in [
-            (NONE, 0, None),
-            (NONE, 19, Some(10)),
-            (NONE, 20, Some(20)),
-            (NONE, 40, Some(30)),
-            (default, 0, Some(30)),
-            (by_size(200), 0, Some(20)),
-            (by_size(300), 20, Some(20)),
-        ] {
-            let limits = Retention { bytes: chosen.bytes, ..default };
-            let to = limits.trim_for_readers(&chosen, log, Offset::new(needed), NOW);
-            assert_eq!(to.map(Offset::get), expected, "{chosen:?} {needed}");
         }
     }
 

@@ -87,7 +87,8 @@ async function settings(page, base, inspect) {
         await expectLosses(page, [
             'topic mails would lose up to 10 records',
             `group ${GROUP} would miss up to 7 unread records of topic mails`,
-            'queue mailer would lose up to 10 unfinished jobs of topic mails',
+            // Compaction waits for queues.
+            ...(name === 'retention.ms' ? ['queue mailer would lose up to 10 unfinished jobs of topic mails'] : []),
         ]);
         await inspect(page, `losses of ${name}`);
         assert.equal(await setting(name), before);

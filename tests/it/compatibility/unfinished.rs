@@ -59,7 +59,11 @@ async fn write_changelog(deployment: &Deployment, producer: &mut TransactionalPr
     }
     deployment.send(idempotent_transaction(deployment)).await;
     seal_segments(deployment, "changelog").await;
+    // Only a deadline makes compaction pass the jobs of the queue.
+    let config = "/v1/topics/changelog/config?accept_loss=true";
+    deployment.call(Method::PATCH, config, &json!({ "max.compaction.lag.ms": "1" })).await;
     contents::await_compaction(deployment, "changelog").await;
+    deployment.call(Method::PATCH, config, &json!({ "max.compaction.lag.ms": null })).await;
 }
 
 /// Commits, aborts and begins one transaction, each with a record and a group offset.

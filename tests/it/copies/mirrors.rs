@@ -24,7 +24,7 @@ async fn a_mirror_recognizes_its_copy_after_compaction_and_retention() {
     source.produce(&single, 0, "k=2").await;
     source.produce(&aged, 0, "k=2").await;
     for topic in [&compacted, &single] {
-        source.run_ok(&format!("topic alter {topic} -c max.compaction.lag.ms=100")).await;
+        source.run_ok(&format!("topic alter {topic} -c max.compaction.lag.ms=100 --yes")).await;
         source.wait_for_compaction(topic, 0).await;
         source.run_ok(&format!("topic alter {topic} --delete max.compaction.lag.ms")).await;
     }

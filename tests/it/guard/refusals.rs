@@ -11,6 +11,7 @@ async fn no_change_destroys_unfinished_work_without_consent() {
     let site = start_with_readers().await;
     let before = site.topic("t").await;
     let all = json!([["records", null, 10], ["unread", "g", 6], ["jobs", "q", 7]]);
+    let without_jobs = json!([["records", null, 10], ["unread", "g", 6]]);
     let (skipped, unread) = (json!([["skipped_jobs", "q", 7]]), json!([["unread", "g", 6]]));
     let below_five = json!([["records", null, 5], ["unread", "g", 1], ["jobs", "q", 2]]);
     let latest = json!({ "to": "latest" });
@@ -20,6 +21,12 @@ async fn no_change_destroys_unfinished_work_without_consent() {
             "topic alter t -c cleanup.policy=compact",
             CONFIG,
             json!({ "cleanup.policy": "compact" }),
+            &without_jobs,
+        ),
+        (
+            "topic alter t -c cleanup.policy=compact -c max.compaction.lag.ms=1s",
+            CONFIG,
+            json!({ "cleanup.policy": "compact", "max.compaction.lag.ms": "1000" }),
             &all,
         ),
         (

@@ -214,7 +214,8 @@ async fn a_change_that_removes_scheduled_jobs_says_how_many() {
     let restored = worker.call("PATCH topics/t/config", json!({ "retention.ms": null })).await;
     assert_eq!(restored.get("scheduled_lost"), None);
 
-    let compact = json!({ "config": { "cleanup.policy": "compact" } });
+    let compact =
+        json!({ "config": { "cleanup.policy": "compact", "max.compaction.lag.ms": "1" } });
     assert_eq!(worker.call(preview, compact).await, json!({ "jobs": 3, "is_complete": false }));
     worker.call("PUT queues/other", json!({ "topics": ["t"] })).await;
     let changed =

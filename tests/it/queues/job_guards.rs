@@ -60,6 +60,7 @@ async fn assert_refused(cluster: &Cluster, worker: &Worker, name: &str, value: &
 async fn jobs_behind_an_open_transaction_are_not_removed() {
     let (cluster, worker) = start_with_queue(json!({})).await;
     worker.choose_retention().await;
+    worker.call("PATCH topics/t/config", json!({ "max.compaction.lag.ms": "1000" })).await;
     let mut producer = TransactionalProducer::start(&cluster, "p").await;
     producer.produce("t", 0, &["open"]).await;
     schedule(&worker).await;
@@ -82,15 +83,15 @@ async fn jobs_behind_an_open_transaction_are_not_removed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_compaction_of_jobs_is_refused_or_reported() {
     let (cluster, worker) = start_with_queue(json!({})).await;
-    for policy in ["compact", "delete"] {
-        assert_eq!(set_over_kafka(&cluster, "cleanup.policy", policy).await, ErrorCode::NONE);
-    }
     schedule(&worker).await;
     assert_eq!(worker.describe().await["scheduled"], 5);
-    assert_refused(&cluster, &worker, "cleanup.policy", "compact").await;
-    let changed = worker
-        .call("PATCH topics/t/config?accept_loss=true", json!({ "cleanup.policy": "compact" }))
-        .await;
+    // Compaction waits for the jobs, unless it has a deadline.
+    for policy in ["compact", "delete", "compact"] {
+        assert_eq!(set_over_kafka(&cluster, "cleanup.policy", policy).await, ErrorCode::NONE);
+    }
+    assert_refused(&cluster, &worker, "max.compaction.lag.ms", "1000").await;
+    let deadline = json!({ "max.compaction.lag.ms": HOUR_MS.to_string() });
+    let changed = worker.call("PATCH topics/t/config?accept_loss=true", deadline).await;
     assert_eq!(changed["scheduled_lost"], json!({ "jobs": 5, "is_complete": false }));
     eventually("health warns", async || {
         let warnings = worker.0.json("/v1/cluster/health").await["warnings"].to_string();

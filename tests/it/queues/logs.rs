@@ -53,8 +53,8 @@ async fn a_compressed_batch_is_delivered_whole_or_in_parts() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn records_that_compaction_removes_are_skipped_and_do_not_expire() {
+/// Starts a queue on a compacted topic with ten records, four of which a later one replaces.
+async fn start_with_replaced_jobs() -> (Cluster, Worker) {
     let cluster = Cluster::start_with(1, |config| {
         config.segment_bytes = 65_536;
         config.retention_check = Duration::from_millis(100);
@@ -73,12 +73,63 @@ async fn records_that_compaction_removes_are_skipped_and_do_not_expire() {
             keys.iter().map(|key| json!({"key": key, "value": "x".repeat(70_000)})).collect();
         worker.call("POST topics/t/records", json!({"records": records})).await;
     }
-    let expected = json!([1, 3, 6, 7, 8, 9]);
+    (cluster, worker)
+}
+
+async fn stored_offsets(worker: &Worker) -> Value {
+    let page = worker.0.json("/v1/topics/t/partitions/0/records?offset=earliest").await;
+    each(page["records"].as_array().unwrap(), "offset")
+}
+
+async fn await_offsets(worker: &Worker, expected: &Value) {
     eventually("the log is compacted", async || {
-        let page = worker.0.json("/v1/topics/t/partitions/0/records?offset=earliest").await;
-        (each(page["records"].as_array()?, "offset") == expected).then_some(())
+        (stored_offsets(worker).await == *expected).then_some(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compaction_waits_for_every_unfinished_job() {
+    let (cluster, worker) = start_with_replaced_jobs().await;
+    let is_reported = async || {
+        let warnings = worker.0.json("/v1/cluster/health").await["warnings"].to_string();
+        warnings.contains("without cleaning it up, because queue q has unfinished")
+    };
+    eventually("health names the queue", async || is_reported().await.then_some(())).await;
+    let jobs = worker.receive(10).await;
+    assert_eq!(each(&jobs, "offset"), json!([0, 1, 2, 3, 4, 5, 6, 7, 8, 9]));
+    // The job at offset 5 is still locked, so the next one does not replace it.
+    worker.settle("ack", &jobs[..5]).await;
+    await_offsets(&worker, &json!([1, 3, 5, 6, 7, 8, 9])).await;
+    worker.settle("ack", &jobs[5..]).await;
+    await_offsets(&worker, &json!([1, 3, 6, 7, 8, 9])).await;
+    eventually("the warning ends", async || (!is_reported().await).then_some(())).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_topic_cannot_become_compacted() {
+    let (cluster, worker) = start_with_queue(json!({"dead_letter_topic": "dead"})).await;
+    let compact = json!({"cleanup.policy": "compact"});
+    let altered =
+        worker.try_call("PATCH topics/dead/config?accept_loss=true", compact.clone()).await;
+    worker.call("DELETE topics/dead?accept_loss=true", Value::Null).await;
+    let created = worker.try_call("PUT topics/dead", json!({"config": compact})).await;
+    for (status, body) in [altered, created] {
+        let is_explained = body.to_string().contains("a queue writes its dead letters to it");
+        assert!((400..500).contains(&status) && is_explained, "{status} {body}");
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_compaction_removes_are_skipped_and_do_not_expire() {
+    let (cluster, worker) = start_with_replaced_jobs().await;
+    // Only a deadline makes compaction pass the queue.
+    let deadline = json!({"max.compaction.lag.ms": "200"});
+    worker.call("PATCH topics/t/config?accept_loss=true", deadline).await;
+    let expected = json!([1, 3, 6, 7, 8, 9]);
+    await_offsets(&worker, &expected).await;
     assert_eq!(each(&worker.receive(6).await, "offset"), expected);
     worker.wait_for_counts(json!({"ready": 0, "locked": 6, "expired_total": 0})).await;
     cluster.stop().await;

@@ -4,6 +4,7 @@
 //! |---|---|---|---|
 //! | removal | `Records` | `Jobs`, `ScheduledJobs` | `Unread` |
 //! | removal by the default retention, which waits for readers | `Records` | | |
+//! | compaction, which waits for queues | `Records` | | `Unread` |
 //! | a queue skips | | `SkippedJobs`, `ScheduledJobs` | |
 //! | a queue stops holding its dead jobs | | `Jobs` | |
 //! | a group skips, or its offsets expire | | | `Unread` |
@@ -15,6 +16,7 @@
 
 use protocol::api::{Impact, JobsAtRisk, Loss, LossKind};
 use server_core::error::{Error, ErrorCause, ErrorKind};
+use server_core::removal::WaitsFor;
 use server_core::security::ResourceKind;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -81,9 +83,7 @@ pub(super) enum Effect {
     Removal,
     /// The records are removed within [`RETENTION_HORIZON`](super::RETENTION_HORIZON), or at a time
     /// that depends on later writes.
-    Expiry {
-        waits_for_readers: bool,
-    },
+    Expiry(WaitsFor),
     QueueSkips(String),
     /// A queue stops holding its dead jobs.
     DeadReleased(String),
@@ -214,7 +214,7 @@ impl PartitionState {
 /// Returns what an effect on the records below `end` destroys in one partition.
 pub(super) fn tally(effect: &Effect, end: u64, state: &PartitionState) -> Vec<Tally> {
     let mut tallies = Vec::new();
-    let is_expiry = matches!(effect, Effect::Expiry { .. } | Effect::OffsetsExpire);
+    let is_expiry = matches!(effect, Effect::Expiry(_) | Effect::OffsetsExpire);
     let mut add = |kind, reader: Option<&str>, amount: Amount| {
         if amount.number() != Some(0) {
             // Retention removes a scheduled job at a known time, unlike compaction and eviction.
@@ -226,7 +226,7 @@ pub(super) fn tally(effect: &Effect, end: u64, state: &PartitionState) -> Vec<Ta
         }
     };
     let own = match effect {
-        Effect::Removal | Effect::Expiry { .. } => Some(LossKind::Records),
+        Effect::Removal | Effect::Expiry(_) => Some(LossKind::Records),
         Effect::KeysMove { is_compacted: true } => Some(LossKind::StaleValues),
         Effect::KeysMove { is_compacted: false } => {
             state.may_have_keys.then_some(LossKind::KeyOrder)
@@ -262,7 +262,7 @@ pub(super) fn tally(effect: &Effect, end: u64, state: &PartitionState) -> Vec<Ta
                 add(LossKind::Unread, Some(name), state.records(*next, end));
             }
         }
-        None if effect.concerns_all_readers() && state.records(0, end).number() != Some(0) => {
+        None if effect.concerns_all_groups() && state.records(0, end).number() != Some(0) => {
             add(LossKind::Unread, None, Amount::Unknown);
         }
         None => {}
@@ -281,23 +281,27 @@ pub(super) fn tally_open_transactions(end: u64, unstable: Option<Range<u64>>) ->
 }
 
 impl Effect {
-    pub(super) const fn concerns_all_readers(&self) -> bool {
-        matches!(self, Self::Removal | Self::Expiry { waits_for_readers: false })
+    pub(super) const fn concerns_all_groups(&self) -> bool {
+        matches!(self, Self::Removal | Self::Expiry(WaitsFor::Nobody | WaitsFor::Queues))
+    }
+
+    const fn concerns_all_queues(&self) -> bool {
+        matches!(self, Self::Removal | Self::Expiry(WaitsFor::Nobody))
     }
 
     pub(super) fn concerns_queue(&self, name: &str, is_ordered: bool) -> bool {
-        self.concerns_all_readers()
+        self.concerns_all_queues()
             || matches!(self, Self::QueueSkips(queue) | Self::DeadReleased(queue) if queue == name)
             || (is_ordered && matches!(self, Self::KeysMove { .. }))
     }
 
     /// Returns whether the queues that this effect concerns lose scheduled jobs.
     pub(super) const fn takes_scheduled_jobs(&self) -> bool {
-        self.concerns_all_readers() || matches!(self, Self::QueueSkips(_))
+        self.concerns_all_queues() || matches!(self, Self::QueueSkips(_))
     }
 
     pub(super) fn concerns_group(&self, name: &str) -> bool {
-        self.concerns_all_readers()
+        self.concerns_all_groups()
             || matches!(self, Self::OffsetsExpire)
             || matches!(self, Self::GroupSkips(group) if group == name)
     }
@@ -492,7 +496,7 @@ mod tests {
     fn each_effect_has_its_losses() {
         let (all, removal) = (u64::MAX, Effect::Removal);
         let moves = Effect::KeysMove { is_compacted: false };
-        let expiry = |waits_for_readers| Effect::Expiry { waits_for_readers };
+        let expiry = Effect::Expiry;
         let rows = [
             (removal.clone(), 0, state(), vec![]),
             (removal.clone(), 40, state(), vec![(Records, Exactly(40))]),
@@ -516,8 +520,8 @@ mod tests {
                 with(|_, queue| queue.scheduled.jobs = 4),
                 vec![(Records, Exactly(50)), (ScheduledJobs, Exactly(4)), (Jobs, Exactly(6))],
             ),
-            (expiry(false), 50, state(), vec![(Records, UpTo(50)), (Jobs, UpTo(10))]),
-            (expiry(true), all, state(), vec![(Records, UpTo(100))]),
+            (expiry(WaitsFor::Nobody), 50, state(), vec![(Records, UpTo(50)), (Jobs, UpTo(10))]),
+            (expiry(WaitsFor::Everybody), all, state(), vec![(Records, UpTo(100))]),
             (Effect::QueueSkips("q".into()), all, state(), vec![(SkippedJobs, Exactly(60))]),
             (Effect::QueueSkips("q".into()), 10, state(), vec![]),
             (Effect::QueueSkips("other".into()), all, state(), vec![]),
@@ -594,8 +598,9 @@ mod tests {
         let state = with(|_, queue| (queue.is_ordered, queue.scheduled.jobs) = (true, 4));
         for (effect, expected) in [
             (Effect::Removal, true),
-            (Effect::Expiry { waits_for_readers: false }, true),
-            (Effect::Expiry { waits_for_readers: true }, false),
+            (Effect::Expiry(WaitsFor::Nobody), true),
+            (Effect::Expiry(WaitsFor::Queues), false),
+            (Effect::Expiry(WaitsFor::Everybody), false),
             (Effect::QueueSkips("q".into()), true),
             (Effect::GroupSkips("g".into()), false),
             (Effect::KeysMove { is_compacted: true }, false),

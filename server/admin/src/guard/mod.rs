@@ -269,7 +269,7 @@ impl Guard {
             (queue.name.clone(), rows.collect_map())
         });
         let has_groups = |cut: &&Cut| {
-            cut.effect.concerns_all_readers() || matches!(cut.effect, Effect::GroupSkips(_))
+            cut.effect.concerns_all_groups() || matches!(cut.effect, Effect::GroupSkips(_))
         };
         let partitions: BTreeMap<_, _> =
             cuts.iter().filter(has_groups).map(|cut| (cut.at.clone(), cut.topic_id)).collect_map();
@@ -307,7 +307,7 @@ impl Guard {
         let groups = readers.groups.as_ref().map(|all| all.get(at).cloned().unwrap_or_default());
         let has_own_loss = match effect {
             Effect::KeysMove { is_compacted: true } => lowest <= Severity::Work,
-            Effect::Removal | Effect::Expiry { .. } | Effect::KeysMove { .. } => {
+            Effect::Removal | Effect::Expiry(_) | Effect::KeysMove { .. } => {
                 lowest == Severity::Records
             }
             Effect::QueueSkips(_)

@@ -3,12 +3,14 @@
 
 use super::losses::{Amount, Effect, Tally};
 use protocol::api::LossKind;
+use protocol::levels::FEATURE_LEVEL;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use server_broker::queues::Removal;
 use server_core::coordinator::GroupName;
 use server_core::error::Error;
 use server_core::metadata::{Image, Queue, Settings};
 use server_core::queue::{QueueSettings, SettingChanges};
+use server_core::removal::{Reach, Rules, WaitsFor};
 use server_core::retention::Retention;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -97,7 +99,7 @@ pub(super) struct Cut {
 impl Cut {
     /// Returns whether later writes or evictions decide which of the records are removed.
     pub(super) fn is_upper_bound(&self) -> bool {
-        self.end == WHOLE && matches!(self.effect, Effect::Expiry { .. })
+        self.end == WHOLE && matches!(self.effect, Effect::Expiry(_))
     }
 }
 
@@ -140,10 +142,21 @@ impl Scope {
             GuardedChange::Settings(name, changes) => {
                 let topic = image.topic(name)?;
                 self.subject.insert(topic.id.as_u128());
-                match expiry(&topic.settings, &planned(name, changes)?) {
-                    Some((end, effect)) => self.add_topic(image, name, end, &effect),
-                    None => Ok(()),
+                let planned = Rules::of(&planned(name, changes)?);
+                // Settings that reach nothing need no count, so they can be changed during any
+                // failure.
+                let Some(Reach { limits, mut waits_for }) =
+                    planned.reach_beyond(&Rules::of(&topic.settings))
+                else {
+                    return Ok(());
+                };
+                // Until an upgrade is finalized, a leader may run a release whose compaction waits
+                // for nobody.
+                if waits_for == WaitsFor::Queues && !image.has_level(FEATURE_LEVEL) {
+                    waits_for = WaitsFor::Nobody;
                 }
+                let end = limits.map_or(WHOLE, End::Retention);
+                self.add_topic(image, name, end, &Effect::Expiry(waits_for))
             }
             GuardedChange::AddPartitions(name) => {
                 let is_compacted = image.topic(name)?.settings.cleaning().is_some();
@@ -253,26 +266,6 @@ impl Scope {
     }
 }
 
-/// Returns which records new settings remove sooner than the current ones. Settings that keep every
-/// record for at least as long need no count, so they can be changed during any failure.
-fn expiry(current: &Settings, planned: &Settings) -> Option<(End, Effect)> {
-    // Treat the whole log as affected by these changes, because the records that they remove depend
-    // on later writes and evictions.
-    let compacts_sooner = planned.cleaning().is_some_and(|policy| {
-        current.cleaning().is_none_or(|it| policy.tombstones_kept < it.tombstones_kept)
-            || planned.compaction_lag().min_ms < current.compaction_lag().min_ms
-    });
-    if compacts_sooner || (current.is_tiered() && !planned.is_tiered()) {
-        return Some((WHOLE, Effect::Expiry { waits_for_readers: false }));
-    }
-    let (chosen, all) = (planned.chosen_retention(), planned.retention());
-    if chosen.is_stricter_than(&current.chosen_retention()) {
-        return Some((End::Retention(chosen), Effect::Expiry { waits_for_readers: false }));
-    }
-    let effect = Effect::Expiry { waits_for_readers: true };
-    all.is_stricter_than(&current.retention()).then_some((End::Retention(all), effect))
-}
-
 /// Returns whether a queue stops holding its dead jobs, including those that have no whole copy in
 /// a dead-letter topic.
 fn releases_dead_jobs(current: &QueueSettings, planned: &QueueSettings) -> bool {
@@ -348,48 +341,6 @@ mod tests {
                 Duration::from_secs(planned),
             );
             assert_eq!(found, expected.map(Duration::from_secs), "from {current} to {planned}");
-        }
-    }
-
-    #[test]
-    fn only_settings_that_remove_records_sooner_have_an_effect() {
-        let settings = |text: &str| {
-            let pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));
-            Settings::of(pairs.map(|(name, value)| (name.into(), value.into())).collect())
-        };
-        let limit = |ms, bytes| End::Retention(Retention { ms, bytes });
-        let week = Some(604_800_000);
-        let rows = [
-            ("", "max.message.bytes=100000", None),
-            ("retention.ms=1000", "retention.ms=2000", None),
-            ("retention.ms=1000", "", None),
-            ("cleanup.policy=compact", "cleanup.policy=compact retention.ms=1", None),
-            ("", "retention.ms=1000", Some((limit(Some(1000), None), false))),
-            // Unlike the default, an explicit limit does not wait for readers.
-            ("", "retention.ms=604800000", Some((limit(week, None), false))),
-            ("", "retention.bytes=5", Some((limit(None, Some(5)), false))),
-            ("retention.ms=-1", "", Some((limit(week, None), true))),
-            ("cleanup.policy=compact", "", Some((limit(week, None), true))),
-            ("", "cleanup.policy=compact", Some((WHOLE, false))),
-            ("min.compaction.lag.ms=9", "", None),
-            ("cleanup.policy=compact", "cleanup.policy=compact min.compaction.lag.ms=9", None),
-            (
-                "cleanup.policy=compact min.compaction.lag.ms=9",
-                "cleanup.policy=compact",
-                Some((WHOLE, false)),
-            ),
-            (
-                "cleanup.policy=compact",
-                "cleanup.policy=compact delete.retention.ms=9",
-                Some((WHOLE, false)),
-            ),
-            ("remote.storage.enable=true", "", Some((WHOLE, false))),
-        ];
-        for (current, planned, expected) in rows {
-            let expected = expected
-                .map(|(end, waits_for_readers)| (end, Effect::Expiry { waits_for_readers }));
-            let found = expiry(&settings(current), &settings(planned));
-            assert_eq!(found, expected, "from {current:?} to {planned:?}");
         }
     }
 }

@@ -7,7 +7,7 @@
 //! jobs may in turn be waiting for this node, so the passes that a comparison needs run outside the
 //! jobs.
 
-use super::holds::Holds;
+use super::holds::{HeldTopic, Hold, Holds};
 use super::repack::Repack;
 use super::turns::{KeyMemory, Turn};
 use crate::repair::Repairs;
@@ -25,14 +25,16 @@ use server_core::config::{Config, LiveConfig};
 use server_core::fan_out::join_all;
 use server_core::metadata::{Image, Topic};
 use server_core::partition::{Command, PartitionState};
+use server_core::removal::{Compactable, Needed, Rules, WaitsFor};
 use server_core::retention::Extent;
 use server_core::tasks::blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use storage::planted;
+use storage::{SealedEnd, planted};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -186,6 +188,7 @@ impl Compactor {
                 continue;
             }
             let image = self.router.image();
+            self.holds.retain_uncompacted(&image);
             let mut replicas = self.compacted_replicas(&image);
             append_times = self.sample_append_times(&mut replicas, append_times).await;
             let mut jobs: BTreeMap<Uuid, Job> = BTreeMap::new();
@@ -295,7 +298,7 @@ impl Compactor {
 
     /// Proposes a new compaction goal for a partition, if this node leads it and compaction is due.
     async fn decide_compaction(&self, replica: &CompactedReplica, permits: &Permits) {
-        let CompactedReplica { topic, group, state, cleaning, lag, overdue, .. } = replica;
+        let CompactedReplica { topic, group, state, cleaning, overdue, .. } = replica;
         let Some(cleaning) = cleaning else { return };
         if !matches!(group.role(), Role::Leading { .. }) {
             return;
@@ -317,23 +320,41 @@ impl Compactor {
         let now_ms = self.cluster.liveness().now_ms();
         let overdue = overdue.map(|overdue| overdue.min(stable));
         let decided = state.compactions.snapshot();
-        let due = |decided| cleaning.due_with_lag(log, &decided, *lag, overdue, now_ms);
-        let Some(mut compact) = due(decided.clone()) else { return };
+        let rules = Rules::of(&topic.settings);
+        let mut facts = Compactable { log, decided: &decided, overdue, expirable_below: stable };
+        let Some(unheld) = rules.compaction(facts, Needed::default(), now_ms) else {
+            self.holds.set_uncompacted(group.id(), None);
+            return;
+        };
+        // Try the local metadata first, so that a partition that a queue holds costs no calls.
+        let image = self.router.image();
+        let hold = self.holds.queue_hold(&image, group.id());
+        let by_queues = hold.as_ref().map(|hold| hold.offset);
+        let due = rules.compaction(facts, Needed { by_queues, by_anybody: by_queues }, now_ms);
+        let reached = due.map_or(decided.goal(), |due| due.goal).upto;
+        let report = hold
+            .and_then(|hold| uncompacted(&image, group, hold, &sealed, reached..unheld.goal.upto));
+        self.holds.set_uncompacted(group.id(), report);
+        let Some(due) = due else { return };
+
         let _permit = permits.proposals.acquire().await;
         let Ok(image) = self.router.confirm_image(Instant::now() + PROPOSAL_TIMEOUT).await else {
             return;
         };
-        if compact.goal.tombstones_below > decided.goal().tombstones_below {
-            let mut limit = self.repairs.expiry_limit(group, cleaning.tombstones_kept).await;
-            // The default time for tombstones waits for the readers that have yet to see them.
-            if !topic.settings.has_chosen_tombstone_retention()
-                && let Some(hold) = self.holds.find(&image, &[group.id()]).await.get(&group.id())
-            {
-                limit = limit.min(hold.offset);
+        // A queue may have been created or reset since the local metadata.
+        let by_queues = self.holds.queue_hold(&image, group.id()).map(|hold| hold.offset);
+        let mut needed = Needed { by_queues, by_anybody: by_queues };
+        // No further tombstone expires unless the replicas and the readers have been asked.
+        facts.expirable_below = decided.goal().tombstones_below;
+        if due.goal.tombstones_below > facts.expirable_below {
+            facts.expirable_below =
+                self.repairs.expiry_limit(group, cleaning.tombstones_kept).await;
+            if rules.tombstones_wait_for() == WaitsFor::Everybody {
+                let holds = self.holds.find(&image, &[group.id()]).await;
+                needed.by_anybody = holds.get(&group.id()).map(|hold| hold.offset);
             }
-            let Some(limited) = due(decided.expiring_below(limit)) else { return };
-            compact = limited;
         }
+        let Some(compact) = rules.compaction(facts, needed, now_ms) else { return };
         self.propose_goal(&image, replica, compact).await;
     }
 
@@ -519,6 +540,24 @@ impl Compactor {
         let partition = self.router.name_of(group.id());
         tracing::debug!(partition, %first_kept, ?outcome, "proposed trimming the empty prefix of the log");
     }
+}
+
+/// Describes the sealed segments in `offsets`, which would be compacted without `hold`.
+fn uncompacted(
+    image: &Image,
+    group: &Group,
+    hold: Hold,
+    sealed: &[SealedEnd],
+    offsets: Range<Offset>,
+) -> Option<HeldTopic> {
+    let (name, ..) = image.group(group.id())?;
+    let is_held = |end: &&SealedEnd| {
+        offsets.start < end.marker.next_offset && end.marker.next_offset <= offsets.end
+    };
+    // The dirty ratio can delay the segments below the hold too, but the queue does not need those.
+    let needed = sealed.iter().filter(is_held).filter(|end| end.marker.next_offset > hold.offset);
+    let bytes: u64 = needed.map(|end| end.bytes).sum();
+    (bytes > 0).then(|| HeldTopic::new(name.clone(), hold.holder, bytes))
 }
 
 /// Returns the interval between checks of all compacted partitions.

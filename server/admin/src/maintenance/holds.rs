@@ -1,4 +1,4 @@
-//! The readers for which the default retention waits.
+//! The readers for which [removals](server_core::removal) wait.
 //!
 //! | holder | holds a partition from |
 //! |---|---|
@@ -57,19 +57,26 @@ impl Hold {
     pub(super) const UNKNOWN: Self = Self { offset: Offset::ZERO, holder: Holder::Unknown };
 }
 
-/// The records of a topic that are kept beyond its retention.
+/// The records of a topic that retention or compaction would have removed without a holder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldTopic {
     pub(super) topic: TopicName,
     pub(super) holder: Holder,
     /// Their size on one replica.
     pub(super) bytes: u64,
+    /// Whether the topic is compacted, according to the node that reports to the user.
+    #[serde(skip)]
+    is_compacted: bool,
 }
 
 impl HeldTopic {
+    pub(super) fn new(topic: TopicName, holder: Holder, bytes: u64) -> Self {
+        Self { topic, holder, bytes, is_compacted: false }
+    }
+
     /// Returns the health warning, if the caller `sees` the topic.
     pub fn warning(&self, sees: impl Fn(ResourceKind, &str) -> bool) -> Option<String> {
-        let Self { topic, holder, bytes } = self;
+        let Self { topic, holder, bytes, is_compacted } = self;
         let named = |kind: &str, name: &str| {
             if sees(ResourceKind::Group, name) {
                 format!("{kind} {name}")
@@ -100,6 +107,12 @@ impl HeldTopic {
                 ));
             }
         };
+        if *is_compacted && matches!(holder, Holder::Queue(_)) {
+            return Some(format!(
+                "topic {topic} keeps {size} without cleaning it up, because {reason}; {remedy}, or \
+                 set max.compaction.lag.ms"
+            ));
+        }
         Some(format!(
             "topic {topic} keeps {size} beyond the default retention, because {reason}; {remedy}, \
              or set retention.ms"
@@ -126,6 +139,8 @@ pub struct Holds {
     groups: Arc<ConsumerGroups>,
     /// The held records of the partitions that this node led at the last check.
     held: Mutex<Vec<(GroupId, HeldTopic)>>,
+    /// The same for compaction, which has checks of its own.
+    uncompacted: Mutex<BTreeMap<GroupId, HeldTopic>>,
 }
 
 impl Holds {
@@ -134,7 +149,7 @@ impl Holds {
         replicas: Arc<Replicas>,
         groups: Arc<ConsumerGroups>,
     ) -> Self {
-        Self { router, replicas, groups, held: Mutex::default() }
+        Self { router, replicas, groups, held: Mutex::default(), uncompacted: Mutex::default() }
     }
 
     /// Returns the holds on those of some local partitions that have one.
@@ -168,7 +183,8 @@ impl Holds {
         partitions.iter().filter_map(lowest).collect_map()
     }
 
-    fn queue_hold(&self, image: &Image, id: GroupId) -> Option<Hold> {
+    /// Returns the lowest hold of a queue on a local partition. It needs no call.
+    pub(super) fn queue_hold(&self, image: &Image, id: GroupId) -> Option<Hold> {
         let (_, partition, topic, _) = image.group(id)?;
         let state = self.replicas.replicated(id);
         let holds = image.queues().filter_map(|queue| {
@@ -187,6 +203,22 @@ impl Holds {
         *self.held.lock() = held;
     }
 
+    /// Records what a queue keeps from being compacted in a partition that this node leads.
+    pub(super) fn set_uncompacted(&self, partition: GroupId, held: Option<HeldTopic>) {
+        let mut uncompacted = self.uncompacted.lock();
+        match held {
+            Some(held) => uncompacted.insert(partition, held),
+            None => uncompacted.remove(&partition),
+        };
+    }
+
+    /// Forgets the reports of the partitions that are gone, or are no longer compacted.
+    pub(super) fn retain_uncompacted(&self, image: &Image) {
+        let is_compacted =
+            |id| image.group(id).is_some_and(|it| it.2.settings.cleaning().is_some());
+        self.uncompacted.lock().retain(|id, _| is_compacted(*id));
+    }
+
     /// Returns the topics with the most records beyond their retention. Queries every broker.
     #[boxed]
     pub async fn held_topics(&self) -> Vec<HeldTopic> {
@@ -197,11 +229,23 @@ impl Holds {
             self.router.call_broker(id, METADATA_GROUP, GetHeldTopics, deadline).await.ok()?.ok()
         });
         let replies = join_all(queries.collect::<Vec<_>>()).await;
-        largest(replies.into_iter().flatten().flat_map(|reply| reply.0).chain(self.local_report()))
+        let reports = replies.into_iter().flatten().flat_map(|reply| reply.0);
+        let mut held = largest(reports.chain(self.local_report()));
+        for report in &mut held {
+            let topic = image.topic(&report.topic);
+            report.is_compacted = topic.is_ok_and(|it| it.settings.cleaning().is_some());
+        }
+        held
     }
 
     fn local_report(&self) -> Vec<HeldTopic> {
-        let held = self.held.lock().clone();
+        let mut held = self.uncompacted.lock().clone();
+        for (partition, expired) in self.held.lock().iter() {
+            // The two reports overlap, so only the larger one counts.
+            if held.get(partition).is_none_or(|uncompacted| uncompacted.bytes < expired.bytes) {
+                held.insert(*partition, expired.clone());
+            }
+        }
         let is_led =
             |id| self.replicas.local_replica(id).is_some_and(|replica| replica.is_leader());
         largest(held.into_iter().filter(|(id, _)| is_led(*id)).map(|(_, it)| it))
@@ -227,11 +271,11 @@ fn dead_letter_hold(image: &Image, topic: &TopicName) -> Option<Hold> {
 /// Adds up the entries of each topic and holder, and returns the largest.
 fn largest(held: impl Iterator<Item = HeldTopic>) -> Vec<HeldTopic> {
     let mut totals: BTreeMap<(TopicName, Holder), u64> = BTreeMap::new();
-    for HeldTopic { topic, holder, bytes } in held {
+    for HeldTopic { topic, holder, bytes, .. } in held {
         *totals.entry((topic, holder)).or_default() += bytes;
     }
     let totals =
-        totals.into_iter().map(|((topic, holder), bytes)| HeldTopic { topic, holder, bytes });
+        totals.into_iter().map(|((topic, holder), bytes)| HeldTopic::new(topic, holder, bytes));
     let mut totals: Vec<_> = totals.collect();
     totals.sort_by_key(|it| std::cmp::Reverse(it.bytes));
     totals.truncate(HELD_TOPICS_MAX);

@@ -19,12 +19,13 @@ use server_broker::transactions::Transactions;
 use server_core::config::LiveConfig;
 use server_core::fan_out::FanOut;
 use server_core::metadata::Topic;
-use server_core::retention::{Extent, Retention};
+use server_core::removal::{Needed, Rules};
+use server_core::retention::Extent;
 use server_core::tasks::blocking;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::{SealedEnd, planted};
+use storage::SealedEnd;
 use tokio::time::Instant;
 
 /// The maximum delay before the first check after a start.
@@ -45,8 +46,7 @@ struct DueLog {
     name: TopicName,
     /// The topic, with the settings by which the log is due.
     topic: Arc<Topic>,
-    retention: Retention,
-    chosen: Retention,
+    rules: Rules,
     sealed: Vec<SealedEnd>,
     active: Option<SealedEnd>,
     log_start: Offset,
@@ -62,12 +62,12 @@ impl DueLog {
 
     /// Returns the new log start offset, given the first offset that readers need.
     fn start_for(&self, needed: Offset) -> Offset {
-        let to = self.retention.trim_for_readers(&self.chosen, self.extent(), needed, self.now_ms);
-        to.unwrap_or(self.log_start)
+        let needed = Needed { by_anybody: Some(needed), ..Needed::default() };
+        self.rules.log_start(self.extent(), needed, self.now_ms)
     }
 
     fn start_without_readers(&self) -> Offset {
-        self.retention.trim_to(self.extent(), self.now_ms).unwrap_or(self.log_start)
+        self.rules.log_start(self.extent(), Needed::default(), self.now_ms)
     }
 
     fn depends_on_readers(&self) -> bool {
@@ -161,7 +161,7 @@ impl RetentionEnforcer {
         let holds = self.holds.find(image, &waiting.collect::<Vec<_>>()).await;
         let mut trims = Vec::new();
         for log in &due {
-            let hold = holds.get(&log.group.id()).filter(|_| !planted!(RetentionIgnoresReaders));
+            let hold = holds.get(&log.group.id());
             let to = hold.map_or(log.start_without_readers(), |hold| log.start_for(hold.offset));
             if let Some(hold) = hold
                 && let Some(report) = self.held_topic(log, to, hold).await
@@ -191,7 +191,7 @@ impl RetentionEnforcer {
             |it: &&SealedEnd| start < it.marker.next_offset && it.marker.next_offset <= end;
         let bytes =
             log.sealed.iter().chain(&log.active).filter(is_held).map(|segment| segment.bytes).sum();
-        Some(HeldTopic { topic: log.name.clone(), holder: hold.holder.clone(), bytes })
+        Some(HeldTopic::new(log.name.clone(), hold.holder.clone(), bytes))
     }
 
     async fn trim(&self, image: &ConfirmedImage, log: &DueLog, to: Offset) {
@@ -217,10 +217,11 @@ impl RetentionEnforcer {
         let image = self.router.image();
         let Some((name, _, topic, _)) = image.group(group.id()) else { return Ok(None) };
         let has_queue = image.queues().any(|queue| queue.topics.contains_key(&topic.id));
-        let limits = [topic.settings.retention(), topic.settings.chosen_retention()];
-        let has_clock = self.cluster.liveness().has_compared_clocks();
-        let [retention, chosen] =
-            limits.map(|it| Retention { ms: it.ms.filter(|_| has_clock), ..it });
+        let mut rules = Rules::of(&topic.settings);
+        if !self.cluster.liveness().has_compared_clocks() {
+            rules = rules.without_age_limit();
+        }
+        let retention = rules.retention();
         let has_limit = retention.ms.is_some() || retention.bytes.is_some();
         if !has_limit || !matches!(group.role(), Role::Leading { .. }) {
             return Ok(None);
@@ -246,8 +247,7 @@ impl RetentionEnforcer {
             group: group.clone(),
             name: name.clone(),
             topic: Arc::clone(topic),
-            retention,
-            chosen,
+            rules,
             sealed,
             active,
             log_start: missing.map_or(watermark.log_start, |missing| missing.offsets.end),

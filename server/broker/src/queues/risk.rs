@@ -9,6 +9,7 @@ use protocol::api::JobsAtRisk;
 use protocol::{TopicName, TopicPartition};
 use server_core::error::Error;
 use server_core::fan_out::join_all;
+use server_core::metadata::Settings;
 use server_core::queue::SCHEDULE_MS_MAX;
 use server_core::retention::{Removals, Retention};
 use server_core::tasks::boxed;
@@ -58,7 +59,7 @@ impl Queues {
     }
 
     /// Returns a warning for each queue and topic in which retention is about to remove jobs, or
-    /// compaction can.
+    /// a maximum compaction lag can.
     #[boxed]
     pub async fn schedule_warnings(&self) -> Vec<String> {
         let mut totals: BTreeMap<(String, String), u64> = BTreeMap::new();
@@ -77,9 +78,11 @@ impl Queues {
             // Warn about compaction without a count, because it can remove a job before a queue
             // reads it.
             let stored = TopicName::new(&topic).ok().and_then(|name| image.topic(&name).ok());
-            if stored.is_some_and(|stored| stored.settings.cleaning().is_some()) {
+            let has_deadline =
+                |it: &Settings| it.cleaning().is_some() && it.compaction_lag().max_ms.is_some();
+            if stored.is_some_and(|stored| has_deadline(&stored.settings)) {
                 warnings.push(format!(
-                    "the compaction of topic {topic} removes each scheduled job of queue {queue} that has a later record with its key; set its cleanup.policy to delete"
+                    "the compaction of topic {topic} removes each scheduled job of queue {queue} that has a later record with its key; remove its max.compaction.lag.ms"
                 ));
             }
         }

@@ -223,7 +223,7 @@ pub const TABLE: &[Setting] = &[
         default: "9223372036854775807",
         documentation: "With cleanup.policy=compact: the maximum time, in milliseconds, between the append of a \
                         record and the compaction that removes the earlier records of its key, regardless of \
-                        min.cleanable.dirty.ratio and of whether the segment is full. 1 to \
+                        min.cleanable.dirty.ratio, of whether the segment is full, and of queues. 1 to \
                         9223372036854775807, and at least min.compaction.lag.ms.",
         values: AllowedSettingValues::Number { min: 1, max: LIMIT_MAX },
     },
