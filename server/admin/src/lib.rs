@@ -3,13 +3,13 @@
 //!
 //! ```text
 //!   Broker ── wires the components; each depends only on the data path and on those above it
-//!     ├── planner    ── which brokers have which replicas, as pure functions
+//!     ├── planner    ── replica placement, as pure functions
 //!     ├── census     ── gathers the state of brokers, disks and replicas
 //!     ├── controller ── plans and proposes the changes of the metadata
 //!     ├── membership ── registers this node, and chooses the voters of the metadata group
-//!     ├── health     ── the health report, and whether a broker can be stopped
+//!     ├── health     ── the health report and the safe-to-stop check
 //!     ├── moves      ── starts, lists and cancels replica moves
-//!     ├── guard      ── what a change would destroy, and whether its request accepts that
+//!     ├── guard      ── previews data loss, and refuses changes that do not accept it
 //!     ├── tiering    ── uploads old records to a bucket, and removes unused objects
 //!     ├── repair     ── finds, explains and repairs damaged and differing replicas
 //!     ├── monitor    ── events, traffic of topics, lag of consumer groups

@@ -10,8 +10,8 @@
 //!     ├── replicas ── partitions: produce, fetch, trim; the replicas of this node
 //!     ├── read     ── fetches from several partitions, and topic search
 //!     ├── keys     ── the newest record, the history and the stream of a key
-//!     ├── standing ── whether this node has caught up, is stopping or is rejected
-//!     ├── liveness ── which brokers are up and well, and their clocks
+//!     ├── standing ── the catch-up, shutdown and rejection state of this node
+//!     ├── liveness ── the liveness, impairments and clocks of the brokers
 //!     ├── cluster  ── this node's copy of the metadata, and requests to change it
 //!     ├── access   ── authentication and authorization
 //!     ├── lag      ── what counts as the lag of a consumer group

@@ -49,7 +49,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// The broker, as the service of its data path sees it.
+/// The interface through which the peer service reaches the broker.
 pub trait PeerServiceOwner: Send + Sync {
     fn data_path(&self) -> &DataPath;
 

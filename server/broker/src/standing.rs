@@ -127,7 +127,7 @@ impl Serve<GetForks> for Standing {
     }
 }
 
-/// Whether this node has caught up with its cluster, and whether it may go on.
+/// The catch-up, shutdown and rejection state of this node.
 #[derive(ThreadSafe)]
 pub struct Standing {
     router: Arc<Router>,

@@ -1,4 +1,4 @@
-//! Why the event history is incomplete, as brokers report it and the command line reads it.
+//! The reasons for gaps in the event history, shared by brokers and the command line.
 
 use serde::{Deserialize, Serialize};
 

@@ -9,7 +9,7 @@
 //!   idempotency_archive    the idempotency keys that have left a partition's or coordinator's state
 //!   queue                  the progress of work queues in a partition
 //!   registry               the subjects and schemas of the schema registry
-//!   removal                which records may go, and who they wait for
+//!   removal                the rules for removing records, and the holds that delay it
 //!   retention compaction   the limits by age, by size and by key
 //!   tier                   the records that are kept in a bucket
 //!   security               authentication and authorization

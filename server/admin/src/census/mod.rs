@@ -4,7 +4,7 @@
 //!   Census
 //!     ├── status ── the state of every replica, and descriptions of topics
 //!     ├── log_ends ── the positions of replicas, with or without a leader
-//!     ├── probe ── fresh evidence of which brokers are up
+//!     ├── probe ── on-demand liveness probes
 //!     ├── differences ── the replicas that are known to differ
 //!     ├── snapshots ── the brokers, disks and logs, as input for the planner
 //!     ├── capacity ── the limit that open files put on replicas
@@ -51,7 +51,7 @@ pub struct Census {
     startup: Arc<NodeStartupOptions>,
     /// The maximum number of replicas per broker.
     replicas_max: usize,
-    /// What the planner has observed while this node was the controller.
+    /// The planner's history, recorded while this node is the controller.
     history: Mutex<History>,
     diagnoses: OnceLock<Weak<dyn Diagnoses>>,
 }

@@ -1,4 +1,4 @@
-//! What a node does while it leads the metadata group.
+//! The controller: the leader of the metadata group.
 //!
 //! ```text
 //!   Controller

@@ -2,11 +2,11 @@
 //!
 //! ```text
 //!   Health
-//!     ├── restart ── whether this node has caught up after a start, and when it may stop
-//!     ├── safety ── whether a broker can be stopped
+//!     ├── restart ── the startup and shutdown checks of a rolling restart
+//!     ├── safety ── the safe-to-stop check
 //!     └── report ── the health report
 //!           ├── blocked ── partitions that an old open transaction blocks
-//!           ├── certificates ── the TLS files of every broker, and whether new ones are safe
+//!           ├── certificates ── the TLS files of every broker, and the checks before a reload
 //!           ├── mismatches ── settings that must agree between brokers, but do not
 //!           └── redundancy ── warnings about placements, and predictions of failures
 //! ```

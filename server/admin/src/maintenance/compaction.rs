@@ -344,7 +344,7 @@ impl Compactor {
         // A queue may have been created or reset since the local metadata.
         let by_queues = self.holds.queue_hold(&image, group.id()).map(|hold| hold.offset);
         let mut needed = Needed { by_queues, by_anybody: by_queues };
-        // No further tombstone expires unless the replicas and the readers have been asked.
+        // Expiring more tombstones requires the expiry limit of the replicas and the holds.
         facts.expirable_below = decided.goal().tombstones_below;
         if due.goal.tombstones_below > facts.expirable_below {
             facts.expirable_below =

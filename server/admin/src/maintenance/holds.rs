@@ -139,7 +139,7 @@ pub struct Holds {
     groups: Arc<ConsumerGroups>,
     /// The held records of the partitions that this node led at the last check.
     held: Mutex<Vec<(GroupId, HeldTopic)>>,
-    /// The same for compaction, which has checks of its own.
+    /// The compaction backlog that queues cause in each partition.
     uncompacted: Mutex<BTreeMap<GroupId, HeldTopic>>,
 }
 
@@ -203,7 +203,7 @@ impl Holds {
         *self.held.lock() = held;
     }
 
-    /// Records what a queue keeps from being compacted in a partition that this node leads.
+    /// Updates the compaction backlog that a queue causes in a partition that this node leads.
     pub(super) fn set_uncompacted(&self, partition: GroupId, held: Option<HeldTopic>) {
         let mut uncompacted = self.uncompacted.lock();
         match held {

@@ -181,12 +181,12 @@ impl Cluster {
         }
     }
 
-    /// Returns which brokers are up, and what time it is on their clocks.
+    /// Returns the liveness and the clocks of the brokers.
     pub fn liveness(&self) -> &Arc<Liveness> {
         &self.liveness
     }
 
-    /// Returns whether this node has caught up with its cluster, and may go on.
+    /// Returns the catch-up, shutdown and rejection state of this node.
     pub fn standing(&self) -> &Arc<Standing> {
         &self.standing
     }

@@ -43,7 +43,7 @@ const QUORUM_LOG_INTERVAL: Duration = Duration::from_mins(1);
 /// The interval at which the error about a skewed clock is repeated.
 const SKEW_LOG_INTERVAL: Duration = Duration::from_hours(1);
 
-/// Which brokers are up and well, and what time it is on their clocks.
+/// The liveness, impairments and clocks of the brokers.
 #[derive(ThreadSafe)]
 pub struct Liveness {
     router: Arc<Router>,

@@ -195,7 +195,7 @@ impl Replicas {
         &self.disks
     }
 
-    /// Returns which replicas are open on this node.
+    /// Returns the state of this node's replicas.
     pub fn hosted(&self) -> &HostedReplicas {
         &self.hosted
     }

@@ -1,15 +1,14 @@
-//! Which records may be removed from a partition. Retention, compaction and the guard of
-//! destructive changes all decide with [`Rules`], so a preview and a removal cannot disagree about
-//! who waits.
+//! The rules for removing records from a partition. Retention, compaction and the guard of
+//! destructive changes all use [`Rules`], so previews and removals respect the same holds.
 //!
-//! A default waits for the readers that need a record. A chosen limit waits for nobody.
+//! Default limits respect the holds of readers. Explicit limits ignore them.
 //!
-//! | remover | by default it waits for | it waits for nobody with |
+//! | removal | holds respected by default | setting that overrides them |
 //! |---|---|---|
-//! | retention by age | every holder | `retention.ms` |
-//! | retention by size | | `retention.bytes` |
+//! | retention by age | all | `retention.ms` |
+//! | retention by size | none | `retention.bytes` |
 //! | compaction | queues | `max.compaction.lag.ms` |
-//! | the expiry of tombstones | every holder | `delete.retention.ms` |
+//! | tombstone expiry | all | `delete.retention.ms` |
 //!
 //! Compaction does not wait for groups, because a group still gets the latest value of each key. A
 //! queue needs every record, because each one is a job.
@@ -57,7 +56,7 @@ impl WaitsFor {
     }
 }
 
-/// The records that other settings remove sooner.
+/// The records that a change of settings removes earlier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reach {
     /// The limits that select them, or `None` if later writes and evictions do. Any record may then
@@ -66,7 +65,7 @@ pub struct Reach {
     pub waits_for: WaitsFor,
 }
 
-/// What a compaction decision depends on, besides the rules and the holds.
+/// The partition state from which a compaction is decided.
 #[derive(Debug, Clone, Copy)]
 pub struct Compactable<'a> {
     /// The log up to its last stable offset.
@@ -82,7 +81,7 @@ pub struct Compactable<'a> {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Rules {
     retention: Retention,
-    /// The part of `retention` that somebody chose.
+    /// The explicitly configured part of `retention`.
     chosen: Retention,
     compaction: Option<CompactionPolicy>,
     lag: CompactionLag,
@@ -166,7 +165,7 @@ impl Rules {
         Some(Reach { limits: None, waits_for })
     }
 
-    /// Returns who the compaction waits for, if it removes any record sooner than the current one.
+    /// Returns the holds that compaction respects, if it is stricter than under `current`.
     fn compacts_sooner_than(&self, current: &Self) -> Option<WaitsFor> {
         let policy = self.compaction?;
         // A chosen time for tombstones removes the oldest job if that is a tombstone.

@@ -156,7 +156,7 @@ fn only_settings_that_remove_records_sooner_reach_any() {
     }
 }
 
-/// A new setting fails this test until somebody has decided whether it can remove records.
+/// Every topic setting must be classified here, so that previews cover all that remove records.
 #[test]
 fn every_setting_of_a_topic_is_classified() {
     // Each row has a value and a stricter one, which a preview must notice.
@@ -169,7 +169,7 @@ fn every_setting_of_a_topic_is_classified() {
         ("retention.bytes", "2", "1"),
         ("retention.ms", "2", "1"),
     ];
-    // These decide how soon the records go that the settings above already give up.
+    // These affect only the timing of removals that the settings above allow.
     let timing = ["min.cleanable.dirty.ratio", "segment.bytes", "segment.ms"];
     // These move records, or restrict the changes of the settings above.
     let tiering = [
@@ -179,7 +179,7 @@ fn every_setting_of_a_topic_is_classified() {
         "remote.log.delete.on.disable",
         "schema.registry.builtin",
     ];
-    // These concern only new records, or where and how they are served.
+    // These affect only writes, indexing and leader placement.
     let harmless = [
         "acks.one.policy",
         "compression.type",
