@@ -41,3 +41,4 @@ mod schemas;
 mod security;
 mod tier_location;
 mod tiering;
+mod undisturbed;

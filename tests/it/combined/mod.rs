@@ -158,8 +158,8 @@ const STEPS: &[(Step, u32, &[Feature])] = &[
     (Step::Check, 8, &[]),
 ];
 
-#[tokio::test(flavor = "multi_thread")]
-async fn users_see_what_the_model_predicts() {
+/// Runs the selected seeds. The test itself is in [`crate::undisturbed`].
+pub async fn run_seeds() {
     let seeds = std::env::var("COMBINED_SEEDS").unwrap_or_else(|_| "0..1".to_owned());
     let (first, end) = seeds.split_once("..").expect("COMBINED_SEEDS=FIRST..END");
     let coverage = Coverage::default();

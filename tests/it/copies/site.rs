@@ -93,7 +93,9 @@ impl Site {
     /// Runs a command that must succeed.
     pub async fn run_ok(&self, line: &str) -> CommandOutput {
         let output = self.run(line).await;
-        assert_eq!(output.code, 0, "{line}: {}", output.stderr);
+        // The error comes first, because a summary of failures keeps only their first lines.
+        let error = output.stderr.find("error:").and_then(|start| output.stderr.get(start..));
+        assert!(output.code == 0, "{line}: {}\n{}", error.unwrap_or_default(), output.stderr);
         output
     }
 
