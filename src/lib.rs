@@ -7,14 +7,14 @@
 //!   dev          one temporary node for the tests of applications
 //!   chaos        runs a program under faults, and reports its mistakes
 //!   server       runs one broker
-//!   topic        create, list, describe, alter, delete, add-partitions, trim
+//!   topic        create, list, describe, alter, delete, add-partitions, trim, release
 //!   produce      sends input lines as records, in order within each partition
 //!   consume      prints records without gaps or duplicates, optionally as a group member
 //!   search       prints the records that match conditions, which the brokers evaluate
 //!   key          get, history, put, delete, follow
 //!   group        list, describe, reset, delete
 //!   queue        create, alter, list, describe, delete, receive, ack, release, reject, extend,
-//!                redrive, reset
+//!                redrive, discard, reset
 //!   transaction  list, describe, abort
 //!   schema       list, describe, get, register, check, delete, compatibility, mode
 //!   config       cluster-wide broker settings that need no restart

@@ -32,3 +32,9 @@ pub const RESERVED_NAMES_LEVEL: u32 = 9;
 pub const GROWTH_CHECK_LEVEL: u32 = 9;
 /// Nodes store generations, by which they detect a directory that is an older copy.
 pub const GENERATIONS_LEVEL: u32 = 9;
+
+/// Parked jobs, and compaction that waits for queues.
+pub const PARKING_LEVEL: u32 = 9;
+
+/// The running time of the cluster, by which holds expire, and the holds of mirrors.
+pub const HOLDS_LEVEL: u32 = 9;

@@ -31,9 +31,9 @@ LIBRARY = output_of(["faketime", "-m", "-f", "+0", "printenv", "LD_PRELOAD"]).st
 class Nodes(Cluster):
     """A cluster whose nodes read the offset of their clock from one file."""
 
-    def __init__(self, **flags: object) -> None:
+    def __init__(self, clock: Path | None, **flags: object) -> None:
         super().__init__(Path(tempfile.mkdtemp(dir=WORK)))
-        self.flags, self.clock = {"retention_check_ms": 500, **flags}, self.work / "clock"
+        self.flags, self.clock = {"retention_check_ms": 500, **flags}, clock or self.work / "clock"
         self.set_clock(0)
 
     def set_clock(self, day: int) -> None:
@@ -118,12 +118,25 @@ class Nodes(Cluster):
 
         until(f"it is day {day}", lambda: all(map(has_moved, self.http)))
         witnesses = [f"witness-{node}" for node in self.http]
-        # The first check may have begun earlier, and only the third proves that the second has ended.
-        for _ in range(3):
+        # The first check may have begun earlier, and only the third proves that the second has ended. The controller looks for a due
+        # beat at every second check, and holds expire only by its beats.
+        for _ in range(6):
             for topic in witnesses:
                 self.append(topic, ["expired"])
             for topic in witnesses:
                 self.await_deletion(topic)
+
+    def shut_down_until(self, day: int) -> None:
+        for node in self.http:
+            self.stop(node, signal.SIGTERM)
+        self.set_clock(day)
+        self.start_all()
+        self.go_to(day)
+
+    def holder(self, topic: str) -> tuple[str | None, int | None]:
+        """Returns the owner of the hold that delays the retention of a topic, and its remaining days."""
+        [row] = until(f"{topic} has a leader", lambda: self.api("GET", f"/v1/topics/{topic}/retention")["partitions"])
+        return row["holder"], row["expires_in_days"]
 
     def create_witnesses(self) -> None:
         """Gives each node a topic whose records last only until its next retention check."""
@@ -186,8 +199,8 @@ def resident(nodes: Nodes, group: str, topic: str) -> Member:
 
 
 @contextmanager
-def cluster(**flags: object) -> Iterator[Nodes]:
-    nodes = Nodes(**flags)
+def cluster(clock: Path | None = None, **flags: object) -> Iterator[Nodes]:
+    nodes = Nodes(clock, **flags)
     try:
         nodes.start_all()
         nodes.create_witnesses()
@@ -217,11 +230,12 @@ def waiting_scheduled_and_dead_jobs_outlast_a_month() -> None:
         for day in (8, 30):
             nodes.go_to(day)
             for kind, state in kinds.items():
-                assert_equal(nodes.values(kind), [kind])
+                # The other two jobs are parked.
+                assert_equal(nodes.values(kind), [kind] if kind == "waiting" else [])
                 counts = nodes.api("GET", f"/v1/queues/{kind}-jobs")["counts"]
                 assert_equal((kind, counts[state], counts["expired_total"]), (kind, 1, 0))
-                nodes.await_warning(kind, f"queue {kind}-jobs")
-        nodes.go_to(41)
+            nodes.await_warning("waiting", "queue waiting-jobs")
+        nodes.shut_down_until(41)
         nodes.api("POST", "/v1/queues/dead-jobs/redrive")
         for kind in kinds:
             job = receive(nodes, f"{kind}-jobs")
@@ -242,11 +256,9 @@ def check_resumption(day: int, is_stopped: bool) -> None:
         Member(nodes, "empty", "missing").leave()
         nodes.api("GET", "/v1/groups/empty")
         if is_stopped:
-            for node in nodes.http:
-                nodes.stop(node, signal.SIGTERM)
-            nodes.set_clock(day)
-            nodes.start_all()
-        nodes.go_to(day)
+            nodes.shut_down_until(day)
+        else:
+            nodes.go_to(day)
         nodes.await_deletion("orders")
         nodes.append("orders", "cd")
         until("the empty group is removed", lambda: nodes.call("GET", "/v1/groups/empty").get("error_code", 0) // 100 == 404)
@@ -281,7 +293,7 @@ def slow_groups_hold_their_unread_records() -> None:
             nodes.await_deletion(topic)
 
 
-def records_without_an_active_reader_last_a_week() -> None:
+def records_last_a_week_without_a_reader_and_a_month_for_an_idle_group() -> None:
     topics = ("unread", "abandoned")
     with cluster() as nodes:
         for topic in topics:
@@ -290,13 +302,55 @@ def records_without_an_active_reader_last_a_week() -> None:
         nodes.go_to(6)
         assert_equal([nodes.values(topic) for topic in topics], [list("abc")] * 2)
         nodes.go_to(8)
-        for topic in topics:
-            nodes.await_deletion(topic)
+        nodes.await_deletion("unread")
+        nodes.go_to(23)
+        assert_equal((nodes.values("abandoned"), nodes.holder("abandoned")), (list("abc"), ("group gone", 7)))
+        nodes.await_warning("abandoned", "loses it if it stays idle for 7 days")
+        nodes.go_to(31)
+        nodes.await_deletion("abandoned")
         nodes.append("abandoned", "de")
         member = Member(nodes, "gone", "abandoned")
         member.assert_told_once("offsets 1 to 2", "d")
         member.leave()
         assert_equal(visit(nodes, "gone", "abandoned", 1), ["e"])
+
+
+def a_shutdown_does_not_count_against_a_group() -> None:
+    with cluster() as nodes:
+        nodes.create("orders", "abc")
+        assert_equal(visit(nodes, "away", "orders", 1), ["a"])
+        nodes.go_to(20)
+        nodes.shut_down_until(60)
+        assert_equal(nodes.values("orders"), list("abc"))
+        nodes.go_to(69)
+        assert_equal((nodes.values("orders"), nodes.holder("orders")), (list("abc"), ("group away", 1)))
+        nodes.go_to(71)
+        nodes.await_deletion("orders")
+
+
+def a_stopped_mirror_holds_both_clusters_for_a_month() -> None:
+    with cluster() as source, cluster(source.clock) as target:
+
+        def mirror() -> None:
+            output_of([BINARY, "--server", target.http[1], "mirror", "--from", source.http[1], "--once", "--topics", "kept|uncopied"])
+
+        def go_to(day: int) -> None:
+            source.go_to(day)
+            target.go_to(day)
+
+        # A queue holds `kept` in the source. The target has no reader of its own there.
+        source.create("kept", "abc")
+        source.create("uncopied")
+        source.api("PUT", "/v1/queues/jobs", {"topics": ["kept"]})
+        mirror()
+        target.api("DELETE", "/v1/queues/jobs?accept_loss=true")
+        source.append("uncopied", "abc")
+        go_to(29)
+        assert_equal((source.values("uncopied"), target.values("kept")), (list("abc"), list("abc")))
+        source.await_warning("uncopied", "the mirror into cluster")
+        go_to(31)
+        source.await_deletion("uncopied")
+        target.await_deletion("kept")
 
 
 def a_chosen_retention_is_a_hard_limit() -> None:
@@ -333,7 +387,9 @@ STEPS = [
     waiting_scheduled_and_dead_jobs_outlast_a_month,
     a_group_resumes_after_a_month,
     slow_groups_hold_their_unread_records,
-    records_without_an_active_reader_last_a_week,
+    records_last_a_week_without_a_reader_and_a_month_for_an_idle_group,
+    a_shutdown_does_not_count_against_a_group,
+    a_stopped_mirror_holds_both_clusters_for_a_month,
     a_chosen_retention_is_a_hard_limit,
     a_key_lasts_as_long_as_its_records,
     a_data_directory_keeps_its_offsets_for_eight_days,

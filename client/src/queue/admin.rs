@@ -200,20 +200,37 @@ impl Queue {
         struct RedriveResponse {
             redriven: u64,
         }
-        let body = match records {
-            Redrive::All => json!({}),
-            Redrive::Partition(at) => json!(at),
-            Redrive::Record(at, offset) => {
-                json!({ "topic": at.topic, "partition": at.partition, "offset": offset })
-            }
-        };
-        let call = self.request(Method::POST, "/redrive").json(&body);
+        let call = self.request(Method::POST, "/redrive").json(&records.body());
         let RedriveResponse { redriven } = self.client.call(&call).await?.json()?;
         Ok(redriven)
+    }
+
+    /// Forgets dead records, and returns their number. Unless they have dead letters, this needs a
+    /// client that [accepts the loss](crate::Client::confirming).
+    pub async fn discard(&self, records: &Redrive) -> Result<u64, Error> {
+        #[derive(Deserialize)]
+        struct DiscardResponse {
+            discarded: u64,
+        }
+        let call = self.request(Method::POST, "/discard").json(&records.body());
+        let DiscardResponse { discarded } = self.client.call_guarded(call).await?.json()?;
+        Ok(discarded)
     }
 
     /// Deletes the queue and its progress. Its topics keep their records.
     pub async fn delete(&self) -> Result<(), Error> {
         self.client.call_guarded(self.request(Method::DELETE, "")).await.map(drop)
+    }
+}
+
+impl Redrive {
+    fn body(&self) -> serde_json::Value {
+        match self {
+            Self::All => json!({}),
+            Self::Partition(at) => json!(at),
+            Self::Record(at, offset) => {
+                json!({ "topic": at.topic, "partition": at.partition, "offset": offset })
+            }
+        }
     }
 }

@@ -573,7 +573,7 @@ mod tests {
 
     /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`,
     /// they are detected by the simulation, a test of `raft`, and integration tests.
-    const DETECTED_ELSEWHERE: [Bug; 55] = [
+    const DETECTED_ELSEWHERE: [Bug; 58] = [
         Bug::AbortEndsAtStandIn,
         Bug::HeadersUnverified,
         Bug::CompactionUndone,
@@ -617,6 +617,9 @@ mod tests {
         Bug::PendingOffsetsStable,
         Bug::OpenProducerEvicted,
         Bug::RetentionIgnoresReaders,
+        Bug::ParkedNotCheckpointed,
+        Bug::ShutdownCounts,
+        Bug::MirrorHoldIgnored,
         Bug::ArchiveNotCheckpointed,
         Bug::CopyTakesAborted,
         Bug::CutSplitsTransaction,

@@ -85,7 +85,7 @@ impl HealthReport {
 pub struct HealthProblem {
     /// `no_controller`, `node_down`, `leaderless`, `without_quorum`, `under_replicated`,
     /// `broken_replica`, `lost_entries`, `membership`, `disk`, `certificate`, `tiering`,
-    /// `replicas_differ`, `starved` or `settings`. Later versions may add kinds.
+    /// `replicas_differ`, `starved`, `settings` or `dead_jobs`. Later versions may add kinds.
     #[cfg_attr(feature = "openapi", schema(value_type = String))]
     pub kind: HealthProblemKind,
     /// One sentence for an operator. Its wording may change.
@@ -125,6 +125,8 @@ pub enum HealthProblemKind {
     Starved = 13,
     /// A setting differs between brokers in a way that makes requests fail.
     Settings = 14,
+    /// A queue takes no more jobs, because it has too many dead ones.
+    DeadJobs = 15,
     /// The broker runs another version, and has sent an unknown kind or none.
     // serde needs this variant last, and programs may rely on its number.
     #[serde(other)]

@@ -15,6 +15,7 @@ mod moves;
 mod queue;
 mod quota;
 mod recovery;
+mod retention;
 mod scheduled;
 mod spans;
 mod states;
@@ -54,6 +55,9 @@ pub use queue::{
 };
 pub use quota::{InvalidLimit, QuotaLimit};
 pub use recovery::{RecoveryReport, RecoveryRequest, RecoveryView};
+pub use retention::{
+    HeldOffsets, MirrorHoldView, MirrorHolds, MirrorSide, PartitionRetention, TopicRetention,
+};
 pub use scheduled::{
     JOB_KEY_BYTES_MAX, JobResult, JobStatus, JobsAtRisk, ScheduledJob, ScheduledJobs,
 };

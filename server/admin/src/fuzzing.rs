@@ -26,8 +26,9 @@ use server_broker::keys::KeepIndex;
 use server_broker::lag::{GetFirstReads, ShareReadStarts};
 use server_broker::liveness::{GetCondition, GetStatus};
 use server_broker::queues::{
-    Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetRecordProgress,
-    GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
+    Acquire, AwaitRecords, CountAtRisk, CountDead, CountParked, DiscardDead, ExportProgress,
+    GetQueueDetails, GetRecordProgress, GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs,
+    Redrive, Settle,
 };
 use server_broker::replicas::{
     AppendBatch, AppendIdempotent, AppendLetter, AwaitReadable, BulkLetters, ClaimIdempotencyKey,
@@ -139,6 +140,9 @@ pub const CALLS: &[Row] = &[
     codec::<AwaitRecords>(),
     codec::<Settle>(),
     codec::<Redrive>(),
+    codec::<DiscardDead>(),
+    codec::<CountDead>(),
+    codec::<CountParked>(),
     codec::<GetQueueDetails>(),
     codec::<ListDead>(),
     codec::<GetRecordProgress>(),

@@ -2,10 +2,10 @@
 
 use crate::BrokerComponents;
 use crate::census::{GetDifferences, GetDisk, GetDistrusted, GetReplicaEnds, Probe};
-use crate::controller::{ConfirmDeletions, ReadProbe, RecreateCoordinators};
+use crate::controller::{ChangeHolds, ConfirmDeletions, ReadProbe, RecreateCoordinators};
 use crate::health::{CheckTlsFiles, GetBlockers, GetCertificates, GetObstacles, GetSharedSettings};
 use crate::limits::GetLimits;
-use crate::maintenance::GetHeldTopics;
+use crate::maintenance::{GetHeldTopics, GetRetention};
 use crate::membership::RollCall;
 use crate::monitor::{GetActivity, GetEventHistory, GetLagHistory, GetSavedSamples};
 use crate::repair::compare::{
@@ -44,6 +44,7 @@ impl PeerServiceOwner for BrokerComponents {
             }
             RecreateCoordinators::KIND => raw.prepare::<RecreateCoordinators>(&*self.controller),
             ConfirmDeletions::KIND => raw.prepare::<ConfirmDeletions>(&*self.controller),
+            ChangeHolds::KIND => raw.prepare::<ChangeHolds>(&*self.controller),
             ReadProbe::KIND => raw.prepare::<ReadProbe>(&*self.controller),
             RollCall::KIND => raw.prepare::<RollCall>(&*self.membership),
             GetStatus::KIND => raw.prepare::<GetStatus>(&*self.census),
@@ -62,6 +63,7 @@ impl PeerServiceOwner for BrokerComponents {
             GetEventHistory::KIND => raw.prepare::<GetEventHistory>(&*self.monitor),
             GetSavedSamples::KIND => raw.prepare::<GetSavedSamples>(&*self.monitor),
             GetHeldTopics::KIND => raw.prepare::<GetHeldTopics>(&*self.holds),
+            GetRetention::KIND => raw.prepare::<GetRetention>(&*self.holds),
             GetTierStatus::KIND => raw.prepare::<GetTierStatus>(&*self.tiering),
             DiscardOffsets::KIND => raw.prepare::<DiscardOffsets>(&*self.tiering),
             ForceDiscard::KIND => raw.prepare::<ForceDiscard>(&*self.tiering),

@@ -260,11 +260,7 @@ impl BrokerComponents {
         );
         Self {
             compaction: KeyMemory::new(replicas.node_memory().budgets.compaction),
-            holds: Arc::new(Holds::new(
-                Arc::clone(router),
-                Arc::clone(replicas),
-                Arc::clone(groups),
-            )),
+            holds: Arc::new(Holds::new(&data, &controller)),
             membership: Arc::new(Membership::new(cluster, &census, &controller)),
             moves: Arc::new(Moves::new(cluster, &census)),
             data,
@@ -307,6 +303,7 @@ impl BrokerComponents {
         tasks.spawn("check join", membership().check_join());
         tasks.spawn("metadata members", membership().maintain_metadata_group());
         tasks.spawn("name release", controller().release_names_periodically());
+        tasks.spawn("running time", controller().record_running_time(live.clone()));
         tasks.spawn("automatic moves", controller().run_automatic_moves());
         self.repairs.start(live.clone());
         let tiering = Arc::clone(&self.tiering);

@@ -8,15 +8,17 @@ use crate::disks::{DiskTopics, ReportDiskUsage, ReportScarceInodes};
 use crate::groups::{
     BeginPoll, CheckPollDelivery, Commit, CommitForward, CommitReceived, DeleteGroup,
     DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetExpiringOffsets,
-    GetGroupActivity, GetHolds, GetOffsetsWithStability, GetPartitionCommits, GetPositions,
-    GetResets, Join, Leave, ListGroups, MemberHeartbeat, Seek, StartAddedPartitions, Subscribe,
+    GetGroupActivity, GetGroupHolds, GetHolds, GetOffsetsWithStability, GetPartitionCommits,
+    GetPositions, GetResets, Join, Leave, ListGroups, MemberHeartbeat, Seek, StartAddedPartitions,
+    Subscribe,
 };
 use crate::keys::KeepIndex;
 use crate::lag::{GetFirstReads, ShareReadStarts};
 use crate::liveness::GetCondition;
 use crate::queues::{
-    Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetRecordProgress,
-    GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs, Redrive, Settle,
+    Acquire, AwaitRecords, CountAtRisk, CountDead, CountParked, DiscardDead, ExportProgress,
+    GetQueueDetails, GetRecordProgress, GetSchedules, ImportProgress, ListDead, ListJobs, MarkJobs,
+    Redrive, Settle,
 };
 use crate::replicas::{
     AppendBatch, AppendIdempotent, AppendLetter, AwaitReadable, BulkLetters, ClaimIdempotencyKey,
@@ -243,6 +245,7 @@ impl PeerService {
             GetPartitionCommits::KIND => raw.prepare::<GetPartitionCommits>(groups),
             GetGroupActivity::KIND => raw.prepare::<GetGroupActivity>(groups),
             GetHolds::KIND => raw.prepare::<GetHolds>(groups),
+            GetGroupHolds::KIND => raw.prepare::<GetGroupHolds>(groups),
             GetExpiringOffsets::KIND => raw.prepare::<GetExpiringOffsets>(groups),
             StartAddedPartitions::KIND => raw.prepare::<StartAddedPartitions>(groups),
             ExportOffsets::KIND => raw.prepare::<ExportOffsets>(groups),
@@ -276,6 +279,9 @@ impl PeerService {
             AwaitRecords::KIND => raw.prepare::<AwaitRecords>(queues),
             Settle::KIND => raw.prepare::<Settle>(queues),
             Redrive::KIND => raw.prepare::<Redrive>(queues),
+            DiscardDead::KIND => raw.prepare::<DiscardDead>(queues),
+            CountDead::KIND => raw.prepare::<CountDead>(queues),
+            CountParked::KIND => raw.prepare::<CountParked>(queues),
             GetQueueDetails::KIND => raw.prepare::<GetQueueDetails>(queues),
             GetRecordProgress::KIND => raw.prepare::<GetRecordProgress>(queues),
             ListDead::KIND => raw.prepare::<ListDead>(queues),

@@ -138,6 +138,11 @@ impl Removals {
         step.map_or(i64::MAX, |(_, at_ms)| *at_ms)
     }
 
+    /// Returns the log start after the next removal, and its time.
+    pub fn first(&self) -> Option<(u64, i64)> {
+        self.0.get(1).copied().filter(|(_, at_ms)| *at_ms < i64::MAX)
+    }
+
     /// Returns the offset from which no record is removed before `time_ms`.
     pub fn end_before(&self, time_ms: i64) -> u64 {
         self.0.iter().rfind(|(_, at_ms)| *at_ms < time_ms).map_or(0, |(end, _)| *end)

@@ -117,6 +117,9 @@ bugs! {
     TimeoutKeepsEpoch   = "timeout-keeps-epoch"   "a producer keeps its epoch after its transaction has timed out";
     ArchiveNotCheckpointed = "archive-not-checkpointed" "a checkpoint omits the runs of archived idempotency keys";
     RetentionIgnoresReaders = "retention-ignores-readers" "default retention removes records that a group or queue needs";
+    ParkedNotCheckpointed = "parked-not-checkpointed" "a checkpoint omits the parked jobs of queues";
+    ShutdownCounts      = "shutdown-counts"       "the time for which a cluster was stopped counts against holds";
+    MirrorHoldIgnored   = "mirror-hold-ignored"   "default retention removes records that a mirror holds";
     OpenProducerEvicted = "open-producer-evicted" "a partition evicts the sequence numbers of a producer with an open transaction";
     CompactPastLso      = "compact-past-lso"      "compaction covers the records of open transactions";
     AbortedSupersedes   = "aborted-supersedes"    "compaction lets an aborted record replace a committed one";

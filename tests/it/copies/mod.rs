@@ -9,6 +9,7 @@ mod copiers;
 mod cuts;
 mod failover;
 mod groups;
+mod holds;
 mod migration;
 mod mirrors;
 mod model;

@@ -30,6 +30,7 @@ const ROUTES: &[(Class, &[&str])] = &[
             "PATCH /v1/queues/{queue}",
             "DELETE /v1/queues/{queue}",
             "POST /v1/queues/{queue}/reset",
+            "POST /v1/queues/{queue}/discard",
             "DELETE /v1/groups/{group}",
             "DELETE /v1/groups/{group}/offsets",
             "POST /v1/groups/{group}/reset",
@@ -57,6 +58,10 @@ const ROUTES: &[(Class, &[&str])] = &[
     ),
     (OwnCheck("removes only an unreachable broker"), &["DELETE /v1/brokers/{broker}"]),
     (OwnCheck("started_at_ms names the transaction"), &["POST /v1/transactions/{id}/abort"]),
+    (
+        OwnCheck("deletes only the hold that it names"),
+        &["DELETE /v1/topics/{topic}/holds/{cluster_id}"],
+    ),
     (OwnCheck("create_only refuses an existing user"), &["PUT /v1/users/{user}"]),
     (
         OwnCheck("a permanent deletion needs a soft one first"),
@@ -184,6 +189,7 @@ const ROUTES: &[(Class, &[&str])] = &[
             "DELETE /v1/copy-sessions/{session}",
             "PUT /v1/copy-sessions/{session}/round",
             "POST /v1/mirrors/rounds",
+            "PUT /v1/mirrors/holds",
         ],
     ),
 ];
@@ -284,6 +290,7 @@ const COMMANDS: &[(Class, &[&str])] = &[
             "queue alter",
             "queue delete",
             "queue reset",
+            "queue discard",
             "cluster apply",
             "config set",
             "config reset",
@@ -293,6 +300,7 @@ const COMMANDS: &[(Class, &[&str])] = &[
         OwnCheck("asks, and needs --yes without a terminal"),
         &[
             "topic discard",
+            "topic release",
             "schema delete",
             "transaction abort",
             "broker decommission",

@@ -4,6 +4,7 @@ mod compatible;
 mod inventory;
 mod previews;
 mod refusals;
+mod uncommitted;
 
 use crate::copies::site::Site;
 use crate::harness::DEADLINE;

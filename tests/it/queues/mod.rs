@@ -10,5 +10,6 @@ mod late_calls;
 mod limits;
 mod logs;
 mod operators;
+mod parking;
 mod schedules;
 pub mod worker;

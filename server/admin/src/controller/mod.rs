@@ -7,12 +7,14 @@
 //!     │     ├── single_replicas ── the requests that keep a topic from growing with the cluster
 //!     │     └── tier_probe ── checks that all brokers use the same location for tiered storage
 //!     ├── automatic_moves ── runs the planner, and starts its moves
+//!     ├── holds ── records the running time of the cluster, and the holds of mirrors
 //!     ├── name_release ── frees the names of deleted topics
 //!     └── recreation ── empty coordinators in place of lost ones
 //! ```
 
 mod automatic_moves;
 mod changes;
+mod holds;
 mod name_release;
 mod recreation;
 mod single_replicas;
@@ -20,6 +22,7 @@ mod tier_probe;
 mod topic_plans;
 
 pub(crate) use automatic_moves::run_planner;
+pub(crate) use holds::ChangeHolds;
 pub(crate) use name_release::ConfirmDeletions;
 pub(crate) use recreation::RecreateCoordinators;
 pub(crate) use tier_probe::{ReadProbe, has_tiered_topic, marker_path};

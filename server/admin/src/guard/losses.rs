@@ -85,7 +85,7 @@ pub(super) enum Effect {
     /// that depends on later writes.
     Expiry(WaitsFor),
     QueueSkips(String),
-    /// A queue stops holding its dead jobs.
+    /// A queue stops holding its dead jobs, or the one at the offset where the effect ends.
     DeadReleased(String),
     GroupSkips(String),
     /// The offsets of some groups expire, unless they are used in time.
@@ -148,9 +148,11 @@ pub(super) struct LogState {
 pub(super) struct QueueState {
     pub(super) name: String,
     pub(super) is_ordered: bool,
-    /// The first offset that the queue needs, and the number of its unfinished jobs. Dead jobs
-    /// count unless they have dead letters.
+    /// The first offset that the queue needs from the log, and the number of its unfinished jobs
+    /// that are not parked. Dead jobs count unless they have dead letters.
     pub(super) backlog: Option<(u64, u64)>,
+    /// The parked jobs that the change takes away.
+    pub(super) parked: Amount,
     /// Whether `backlog` includes dead jobs.
     pub(super) has_dead: bool,
     /// The scheduled jobs that the change takes away.
@@ -240,7 +242,7 @@ pub(super) fn tally(effect: &Effect, end: u64, state: &PartitionState) -> Vec<Ta
         add(kind, None, state.records(0, end));
     }
     for queue in state.queues.iter().filter(|it| effect.concerns_queue(&it.name, it.is_ordered)) {
-        let (name, jobs) = (Some(queue.name.as_str()), state.jobs(queue, end));
+        let (name, jobs) = (Some(queue.name.as_str()), state.jobs(queue, end).plus(queue.parked));
         if matches!(effect, Effect::KeysMove { .. }) {
             add(LossKind::JobOrder, name, jobs);
             continue;
@@ -476,6 +478,7 @@ mod tests {
                 name: "q".into(),
                 is_ordered: false,
                 backlog: Some((40, 60)),
+                parked: Exactly(0),
                 has_dead: false,
                 scheduled: JobsAtRisk::default(),
             }],
@@ -619,6 +622,7 @@ mod tests {
             name: name.clone(),
             is_ordered: false,
             backlog: None,
+            parked: Exactly(0),
             has_dead: false,
             scheduled,
         }];

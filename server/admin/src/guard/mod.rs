@@ -21,7 +21,7 @@ use losses::{Amount, Effect, LogState, PartitionState, QueueState, Severity, Tal
 use protocol::TopicPartition;
 use protocol::api::{Impact, JobsAtRisk, LossKind, QueuePartitionView};
 use protocol::batch::RecordBatch;
-use scope::{Cut, End, Scope, shorter_offset_retention};
+use scope::{Cut, End, ParkedFate, Scope, shorter_offset_retention};
 use server_broker::cluster::Cluster;
 use server_broker::groups::ConsumerGroups;
 use server_broker::queues::Queues;
@@ -32,6 +32,7 @@ use server_core::fan_out::FanOut;
 use server_core::maps::CollectMap;
 use server_core::metadata::{Image, Queue};
 use server_core::partition::{FetchFrom, Freshness};
+use server_core::queue::ParkedCount;
 use server_core::security::{Operation, Permissions, ResourceKind};
 use server_core::tasks::boxed;
 use std::collections::BTreeMap;
@@ -297,7 +298,8 @@ impl Guard {
     ) -> Vec<Tally> {
         let Cut { at, effect, .. } = cut;
         if let Effect::DeadReleased(name) = effect {
-            let dead = readers.row(name, at).map(|row| row.counts.dead);
+            let selected = if cut.end == End::Offset(u64::MAX) { u64::MAX } else { 1 };
+            let dead = readers.row(name, at).map(|row| row.counts.dead.min(selected));
             let amount = dead.map_or(Amount::Unknown, Amount::UpTo);
             let tally =
                 Tally { kind: LossKind::Jobs, reader: Some(name.clone()), amount, has_dead: true };
@@ -332,18 +334,7 @@ impl Guard {
         };
         for queue in queues {
             let row = readers.row(&queue.name, at);
-            let has_dead = row.is_some_and(|row| holds_dead_jobs(queue, row));
-            let backlog = match row {
-                Some(row) => Box::pin(self.backlog(queue, at, row, deadline)).await,
-                None => None,
-            };
-            let scheduled = if effect.takes_scheduled_jobs() {
-                self.queues.count_scheduled(&queue.name, at, cut.end.removal(), deadline).await
-            } else {
-                JobsAtRisk::default()
-            };
-            let (name, is_ordered) = (queue.name.clone(), is_ordered(queue));
-            state.queues.push(QueueState { name, is_ordered, backlog, has_dead, scheduled });
+            state.queues.push(Box::pin(self.queue_state(queue, cut, row, deadline)).await);
         }
         let firsts = state.queues.iter().filter_map(|queue| Some(queue.backlog?.0));
         let nexts = state.groups.iter().flat_map(BTreeMap::values).copied();
@@ -377,19 +368,47 @@ impl Guard {
         losses::tally_open_transactions(*end, unstable)
     }
 
-    async fn backlog(
+    /// Looks up a queue in the partition of a cut. `row` is `None` if its leader did not respond.
+    async fn queue_state(
         &self,
         queue: &Queue,
-        at: &TopicPartition,
-        row: &QueuePartitionView,
+        cut: &Cut,
+        row: Option<&QueuePartitionView>,
         deadline: Instant,
-    ) -> Option<(u64, u64)> {
-        if !holds_dead_jobs(queue, row) {
-            return Some((row.start_offset, row.counts.backlog()));
+    ) -> QueueState {
+        let Cut { at, effect, end, .. } = cut;
+        let has_dead = row.is_some_and(|row| holds_dead_jobs(queue, row));
+        let jobs = row.map(|it| it.counts.backlog() + if has_dead { it.counts.dead } else { 0 });
+        let parked = match jobs {
+            None => None,
+            Some(0) => Some(ParkedCount::default()),
+            Some(_) => self.queues.count_parked(&queue.name, at, deadline).await.ok(),
+        };
+        let first = match (row, parked) {
+            (Some(_), Some(parked)) if parked.jobs > 0 => Some(parked.first_needed),
+            (Some(row), Some(_)) if has_dead => {
+                let first_dead = self.queues.first_dead(&queue.name, at, deadline).await.ok();
+                first_dead.map(|dead| dead.unwrap_or(u64::MAX).min(row.start_offset))
+            }
+            (Some(row), Some(_)) => Some(row.start_offset),
+            (None, _) | (_, None) => None,
+        };
+        let in_log = jobs.zip(parked).map(|(jobs, parked)| jobs.saturating_sub(parked.jobs));
+        let mut scheduled = JobsAtRisk::default();
+        if effect.takes_scheduled_jobs() {
+            scheduled = self.queues.count_scheduled(&queue.name, at, end.removal(), deadline).await;
         }
-        let first_dead = self.queues.first_dead(&queue.name, at, deadline).await.ok()?;
-        let first = first_dead.map_or(row.start_offset, |dead| dead.min(row.start_offset));
-        Some((first, row.counts.backlog() + row.counts.dead))
+        let parked = match (cut.parked_fate(), parked) {
+            (ParkedFate::Kept, _) | (_, Some(ParkedCount { jobs: 0, .. })) => Amount::Exactly(0),
+            (_, None) => Amount::Unknown,
+            (ParkedFate::Lost, Some(parked)) => Amount::Exactly(parked.jobs),
+            (ParkedFate::Forgotten, Some(parked)) => {
+                scheduled.jobs += parked.scheduled;
+                Amount::UpTo(parked.jobs)
+            }
+        };
+        let (name, is_ordered) = (queue.name.clone(), is_ordered(queue));
+        QueueState { name, is_ordered, backlog: first.zip(in_log), parked, has_dead, scheduled }
     }
 
     async fn log_state(&self, at: &TopicPartition, offsets: Vec<u64>) -> Result<LogState, Error> {

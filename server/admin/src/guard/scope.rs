@@ -3,7 +3,7 @@
 
 use super::losses::{Amount, Effect, Tally};
 use protocol::api::LossKind;
-use protocol::levels::FEATURE_LEVEL;
+use protocol::levels::PARKING_LEVEL;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use server_broker::queues::Removal;
 use server_core::coordinator::GroupName;
@@ -31,6 +31,8 @@ pub enum GuardedChange {
     /// Removes topics from a queue.
     Unsubscribe(GroupName, BTreeSet<TopicName>),
     ResetQueue(GroupName, NewStarts),
+    /// Forgets the dead jobs of a queue: all, those of a partition, or the one at an offset.
+    DiscardDead(GroupName, Option<(TopicPartition, Option<u64>)>),
     /// Changes the settings of a queue.
     QueueSettings(GroupName, SettingChanges),
     /// Replaces the definition of a queue with one that omits these of its topics, and perhaps its
@@ -56,6 +58,7 @@ impl GuardedChange {
                 changes.hash(&mut hasher);
             }
             Self::Trim(starts) => starts.hash(&mut hasher),
+            Self::DiscardDead(_, only) => only.hash(&mut hasher),
             Self::Unsubscribe(_, topics) | Self::Omit { topics, .. } => topics.hash(&mut hasher),
             // Leave a reset's offsets out of the hash, because each request resolves `latest` again
             // and may get other offsets.
@@ -96,7 +99,26 @@ pub(super) struct Cut {
     pub(super) effect: Effect,
 }
 
+/// The effect of a cut on the parked jobs of a queue that it concerns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ParkedFate {
+    Kept,
+    Lost,
+    /// A reset drops the copies. The queue finds a job again only if the log still has its record.
+    Forgotten,
+}
+
 impl Cut {
+    pub(super) fn parked_fate(&self) -> ParkedFate {
+        if self.end.removal().removes_parked() {
+            ParkedFate::Lost
+        } else if matches!(self.effect, Effect::QueueSkips(_)) {
+            ParkedFate::Forgotten
+        } else {
+            ParkedFate::Kept
+        }
+    }
+
     /// Returns whether later writes or evictions decide which of the records are removed.
     pub(super) fn is_upper_bound(&self) -> bool {
         self.end == WHOLE && matches!(self.effect, Effect::Expiry(_))
@@ -152,7 +174,7 @@ impl Scope {
                 };
                 // Until an upgrade is finalized, a leader may run a release whose compaction waits
                 // for nobody.
-                if waits_for == WaitsFor::Queues && !image.has_level(FEATURE_LEVEL) {
+                if waits_for == WaitsFor::Queues && !image.has_level(PARKING_LEVEL) {
                     waits_for = WaitsFor::Nobody;
                 }
                 let end = limits.map_or(WHOLE, End::Retention);
@@ -176,6 +198,21 @@ impl Scope {
                 let effect = Effect::DeadReleased(queue.name.clone());
                 let mut topics = queue.topics.keys().filter_map(|id| image.topic_of(*id));
                 topics.try_for_each(|(topic, _)| self.add_topic(image, topic, WHOLE, &effect))
+            }
+            GuardedChange::DiscardDead(name, only) => {
+                let (queue, _) = self.add_queue(image, name)?;
+                let effect = Effect::DeadReleased(queue.name.clone());
+                match only {
+                    _ if queue.settings.keeps_dead_letters() => Ok(()),
+                    Some((at, offset)) => {
+                        let end = offset.map_or(WHOLE, End::Offset);
+                        self.add_cut(image, at.clone(), end, &effect)
+                    }
+                    None => {
+                        let mut topics = queue.topics.keys().filter_map(|id| image.topic_of(*id));
+                        topics.try_for_each(|(it, _)| self.add_topic(image, it, WHOLE, &effect))
+                    }
+                }
             }
             GuardedChange::Unsubscribe(name, topics) => {
                 let (_, effect) = self.add_queue(image, name)?;

@@ -7,7 +7,8 @@
 //! jobs may in turn be waiting for this node, so the passes that a comparison needs run outside the
 //! jobs.
 
-use super::holds::{HeldTopic, Hold, Holds};
+use super::held::HeldTopic;
+use super::holds::{Hold, Holds};
 use super::repack::Repack;
 use super::turns::{KeyMemory, Turn};
 use crate::repair::Repairs;
@@ -326,6 +327,7 @@ impl Compactor {
             self.holds.set_uncompacted(group.id(), None);
             return;
         };
+        self.holds.queues.park(group.id(), unheld.goal.upto, now_ms).await;
         // Try the local metadata first, so that a partition that a queue holds costs no calls.
         let image = self.router.image();
         let hold = self.holds.queue_hold(&image, group.id());

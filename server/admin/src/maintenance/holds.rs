@@ -2,49 +2,43 @@
 //!
 //! | holder | holds a partition from |
 //! |---|---|
-//! | a queue | its oldest unread, unfinished or scheduled job, or dead one without a dead letter |
+//! | a queue | its oldest job that is unread, in progress or not parked |
 //! | an [active group](server_core::coordinator::readers) | its committed offset |
+//! | a mirror, in its source | the first record that it has not copied |
+//! | a mirror, in its target | the first record or tombstone that the source keeps |
 //! | a queue that writes dead letters to the topic | the start, unless a queue or group reads them |
 //! | unknown, because a coordinator or the controller does not respond | the start |
 //!
 //! The leader of a partition looks up the holds only before a deletion.
 
+use super::held::{HeldTopic, Holder};
+use crate::controller::{ChangeHolds, Controller};
 use parking_lot::Mutex;
-use protocol::{TopicName, TopicPartition};
+use protocol::api::{MirrorHolds, MirrorSide};
+use protocol::levels::HOLDS_LEVEL;
+use protocol::{PartitionId, TopicName, TopicPartition};
 use raft::{GroupId, Offset};
-use serde::{Deserialize, Serialize};
-use server_broker::disks::format_size;
+use server_broker::cluster::Cluster;
+use server_broker::data_path::DataPath;
 use server_broker::groups::ConsumerGroups;
+use server_broker::queues::Queues;
 use server_broker::replicas::Replicas;
-use server_broker::routing::{
-    ConfirmedImage, NotServed, Router, Serve, Target, declare_call, plain_messages,
-};
-use server_core::fan_out::join_all;
+use server_broker::routing::{ConfirmedImage, Router, Target};
+use server_core::coordinator::readers::GroupHold;
+use server_core::error::Error;
 use server_core::maps::CollectMap;
-use server_core::metadata::{Image, METADATA_GROUP};
-use server_core::security::ResourceKind;
+use server_core::metadata::image::HoldChange;
+use server_core::metadata::{Image, Origin};
+use server_core::removal::{
+    DAY_MS, IDLE_MS_MAX, LOW_DISK_IDLE_MS_MAX, PROMOTED_IDLE_MS_MAX, RunningTime,
+};
 use server_core::tasks::boxed;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use storage::planted;
 use thread_safe::ThreadSafe;
 use tokio::time::Instant;
-
-/// The time that a broker has to respond to [`GetHeldTopics`].
-const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
-/// The maximum number of entries in a report. The largest are kept.
-const HELD_TOPICS_MAX: usize = 20;
-
-/// The reason why records are kept.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) enum Holder {
-    Queue(String),
-    Group(String),
-    /// The queue whose dead letters have no reader.
-    DeadLetters(String),
-    /// The settings or the readers could not be determined.
-    Unknown,
-}
+use uuid::Uuid;
 
 /// The first offset of a partition that must be kept.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,99 +51,84 @@ impl Hold {
     pub(super) const UNKNOWN: Self = Self { offset: Offset::ZERO, holder: Holder::Unknown };
 }
 
-/// The records of a topic that retention or compaction would have removed without a holder.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HeldTopic {
-    pub(super) topic: TopicName,
-    pub(super) holder: Holder,
-    /// Their size on one replica.
-    pub(super) bytes: u64,
-    /// Whether the topic is compacted, according to the node that reports to the user.
-    #[serde(skip)]
-    is_compacted: bool,
+/// The time for which a partition waits for an idle reader, and the clock that measures it.
+#[derive(Clone, Copy)]
+struct Patience<'a> {
+    running_time: &'a RunningTime,
+    now_ms: i64,
+    idle_ms_max: i64,
 }
 
-impl HeldTopic {
-    pub(super) fn new(topic: TopicName, holder: Holder, bytes: u64) -> Self {
-        Self { topic, holder, bytes, is_compacted: false }
+impl Patience<'_> {
+    /// Returns the time since which a reader must have been active to keep its hold.
+    fn period_start_ms(self) -> i64 {
+        self.running_time.before(self.idle_ms_max, self.now_ms)
     }
 
-    /// Returns the health warning, if the caller `sees` the topic.
-    pub fn warning(&self, sees: impl Fn(ResourceKind, &str) -> bool) -> Option<String> {
-        let Self { topic, holder, bytes, is_compacted } = self;
-        let named = |kind: &str, name: &str| {
-            if sees(ResourceKind::Group, name) {
-                format!("{kind} {name}")
-            } else {
-                format!("a {kind}")
-            }
+    /// Returns the days until a hold expires, rounded up, if its reader has been idle for a day.
+    fn days_left(self, idle_since_ms: i64) -> Option<u32> {
+        let idle_ms = self.running_time.since(idle_since_ms, self.now_ms);
+        let left_ms = u64::try_from(self.idle_ms_max - idle_ms).unwrap_or(0);
+        let days = left_ms.div_ceil(DAY_MS.cast_unsigned());
+        u32::try_from(days).ok().filter(|_| idle_ms >= DAY_MS)
+    }
+
+    fn group_hold(self, GroupHold { offset, group, idle_since_ms }: GroupHold) -> Hold {
+        let holder = match idle_since_ms.and_then(|since_ms| self.days_left(since_ms)) {
+            Some(days_left) => Holder::IdleGroup { name: group.to_string(), days_left },
+            None => Holder::Group(group.to_string()),
         };
-        if !sees(ResourceKind::Topic, topic.as_str()) {
+        Hold { offset: Offset::new(offset), holder }
+    }
+
+    /// Returns the lowest hold of a mirror on a partition.
+    fn mirror_hold(self, image: &Image, topic: Uuid, partition: PartitionId) -> Option<Hold> {
+        if planted!(MirrorHoldIgnored) {
             return None;
         }
-        let size = format_size(*bytes);
-        let (reason, remedy) = match holder {
-            Holder::Queue(name) => (
-                format!("{} has unfinished, scheduled or dead jobs in it", named("queue", name)),
-                "finish or redrive them, delete the queue",
-            ),
-            Holder::Group(name) => {
-                (format!("{} has not read it", named("group", name)), "let it catch up, delete it")
-            }
-            Holder::DeadLetters(name) => (
-                format!("nobody reads the dead letters of {}", named("queue", name)),
-                "trim the topic",
-            ),
-            Holder::Unknown => {
-                return Some(format!(
-                    "topic {topic} keeps {size} beyond its retention, because its settings or its \
-                     readers are unknown; restore the controller and the group coordinators"
-                ));
-            }
-        };
-        if *is_compacted && matches!(holder, Holder::Queue(_)) {
-            return Some(format!(
-                "topic {topic} keeps {size} without cleaning it up, because {reason}; {remedy}, or \
-                 set max.compaction.lag.ms"
-            ));
-        }
-        Some(format!(
-            "topic {topic} keeps {size} beyond the default retention, because {reason}; {remedy}, \
-             or set retention.ms"
-        ))
+        let is_copy = image.origins().get(topic).is_some_and(Origin::is_guarded);
+        let index = usize::try_from(partition.0).ok()?;
+        let holds = image.mirror_holds(topic).iter().filter_map(|stored| {
+            let (side, cluster) = (stored.side, stored.cluster);
+            let is_promoted = side == MirrorSide::Target && !is_copy;
+            let idle_ms_max = if is_promoted { PROMOTED_IDLE_MS_MAX } else { self.idle_ms_max };
+            let patience = Self { idle_ms_max, ..self };
+            let days_left = patience.days_left(stored.renewed_ms);
+            let offset = Offset::new(stored.offsets.get(index).copied().unwrap_or(0));
+            let hold = Hold { offset, holder: Holder::Mirror { side, cluster, days_left } };
+            (stored.renewed_ms >= patience.period_start_ms()).then_some(hold)
+        });
+        holds.min()
     }
 }
 
-/// Requests the held topics from a broker's last retention check.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct GetHeldTopics;
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct HeldTopics(Vec<HeldTopic>);
-
-plain_messages!(GetHeldTopics, HeldTopics);
-
-declare_call!(GetHeldTopics => HeldTopics, 62, Safe);
-
-/// Finds and reports the holds on partitions.
+/// Finds, changes and reports the holds on partitions.
 #[derive(ThreadSafe)]
 pub struct Holds {
-    router: Arc<Router>,
-    replicas: Arc<Replicas>,
+    pub(super) router: Arc<Router>,
+    pub(super) replicas: Arc<Replicas>,
+    pub(super) cluster: Arc<Cluster>,
+    pub(super) queues: Arc<Queues>,
     groups: Arc<ConsumerGroups>,
+    controller: Arc<Controller>,
     /// The held records of the partitions that this node led at the last check.
-    held: Mutex<Vec<(GroupId, HeldTopic)>>,
+    pub(super) held: Mutex<Vec<(GroupId, HeldTopic)>>,
     /// The compaction backlog that queues cause in each partition.
-    uncompacted: Mutex<BTreeMap<GroupId, HeldTopic>>,
+    pub(super) uncompacted: Mutex<BTreeMap<GroupId, HeldTopic>>,
 }
 
 impl Holds {
-    pub(crate) fn new(
-        router: Arc<Router>,
-        replicas: Arc<Replicas>,
-        groups: Arc<ConsumerGroups>,
-    ) -> Self {
-        Self { router, replicas, groups, held: Mutex::default(), uncompacted: Mutex::default() }
+    pub(crate) fn new(data: &DataPath, controller: &Arc<Controller>) -> Self {
+        Self {
+            router: Arc::clone(&data.router),
+            replicas: Arc::clone(&data.replicas),
+            cluster: Arc::clone(&data.cluster),
+            queues: Arc::clone(&data.queues),
+            groups: Arc::clone(&data.groups),
+            controller: Arc::clone(controller),
+            held: Mutex::default(),
+            uncompacted: Mutex::default(),
+        }
     }
 
     /// Returns the holds on those of some local partitions that have one.
@@ -162,25 +141,31 @@ impl Holds {
         if partitions.is_empty() {
             return BTreeMap::new();
         }
+        let now_ms = self.cluster.liveness().now_ms();
         let place = |id: &GroupId| {
             let (name, partition, topic, _) = image.group(*id)?;
-            Some((TopicPartition::new(name.clone(), partition), topic.id))
+            let is_low = self.replicas.disks().is_on_low_disk(*id);
+            let idle_ms_max = if is_low { LOW_DISK_IDLE_MS_MAX } else { IDLE_MS_MAX };
+            let patience = Patience { running_time: image.running_time(), now_ms, idle_ms_max };
+            Some((*id, TopicPartition::new(name.clone(), partition), topic.id, patience))
         };
-        let Ok(mut of_groups) =
-            self.groups.holds(partitions.iter().filter_map(place).collect_map()).await
-        else {
+        let places: Vec<_> = partitions.iter().filter_map(place).collect();
+        let query =
+            places.iter().map(|(_, at, topic, it)| (at.clone(), (*topic, it.period_start_ms())));
+        let Ok(mut of_groups) = self.groups.holds(query.collect_map()).await else {
             return partitions.iter().map(|id| (*id, Hold::UNKNOWN)).collect_map();
         };
-        let lowest = |id: &GroupId| {
-            let (at, _) = place(id)?;
-            let of_group = of_groups.remove(&at).map(|(offset, name)| Hold {
-                offset: Offset::new(offset),
-                holder: Holder::Group(name.to_string()),
-            });
-            let of_readers = of_group.into_iter().chain(self.queue_hold(image, *id)).min();
-            Some((*id, of_readers.or_else(|| dead_letter_hold(image, &at.topic))?))
-        };
-        partitions.iter().filter_map(lowest).collect_map()
+        let mut holds = BTreeMap::new();
+        for (id, at, topic, patience) in places {
+            let of_group = of_groups.remove(&at).map(|hold| patience.group_hold(hold));
+            let of_readers = of_group.into_iter().chain(self.queue_hold(image, id)).min();
+            // A mirror is no reader of dead letters, because nobody has looked at what it copies.
+            let of_readers = of_readers.or_else(|| dead_letter_hold(image, &at.topic));
+            let lowest =
+                of_readers.into_iter().chain(patience.mirror_hold(image, topic, at.partition));
+            holds.extend(lowest.min().map(|hold| (id, hold)));
+        }
+        holds
     }
 
     /// Returns the lowest hold of a queue on a local partition. It needs no call.
@@ -198,68 +183,29 @@ impl Holds {
         holds.min()
     }
 
-    /// Replaces this node's report.
-    pub(super) fn set_held(&self, held: Vec<(GroupId, HeldTopic)>) {
-        *self.held.lock() = held;
-    }
-
-    /// Updates the compaction backlog that a queue causes in a partition that this node leads.
-    pub(super) fn set_uncompacted(&self, partition: GroupId, held: Option<HeldTopic>) {
-        let mut uncompacted = self.uncompacted.lock();
-        match held {
-            Some(held) => uncompacted.insert(partition, held),
-            None => uncompacted.remove(&partition),
-        };
-    }
-
-    /// Forgets the reports of the partitions that are gone, or are no longer compacted.
-    pub(super) fn retain_uncompacted(&self, image: &Image) {
-        let is_compacted =
-            |id| image.group(id).is_some_and(|it| it.2.settings.cleaning().is_some());
-        self.uncompacted.lock().retain(|id, _| is_compacted(*id));
-    }
-
-    /// Returns the topics with the most records beyond their retention. Queries every broker.
+    /// Creates or moves the holds of a mirror.
     #[boxed]
-    pub async fn held_topics(&self) -> Vec<HeldTopic> {
-        let image = self.router.image();
-        let peers = image.brokers().map(|it| it.id).filter(|id| *id != self.router.id());
-        let deadline = Instant::now() + QUERY_TIMEOUT;
-        let queries = peers.map(|id| async move {
-            self.router.call_broker(id, METADATA_GROUP, GetHeldTopics, deadline).await.ok()?.ok()
-        });
-        let replies = join_all(queries.collect::<Vec<_>>()).await;
-        let reports = replies.into_iter().flatten().flat_map(|reply| reply.0);
-        let mut held = largest(reports.chain(self.local_report()));
-        for report in &mut held {
-            let topic = image.topic(&report.topic);
-            report.is_compacted = topic.is_ok_and(|it| it.settings.cleaning().is_some());
-        }
-        held
+    pub async fn renew(&self, holds: MirrorHolds, deadline: Instant) -> Result<(), Error> {
+        let at_ms = self.cluster.liveness().now_ms();
+        self.change(HoldChange::Renew { holds, at_ms }, deadline).await
     }
 
-    fn local_report(&self) -> Vec<HeldTopic> {
-        let mut held = self.uncompacted.lock().clone();
-        for (partition, expired) in self.held.lock().iter() {
-            // The two reports overlap, so only the larger one counts.
-            if held.get(partition).is_none_or(|uncompacted| uncompacted.bytes < expired.bytes) {
-                held.insert(*partition, expired.clone());
-            }
-        }
-        let is_led =
-            |id| self.replicas.local_replica(id).is_some_and(|replica| replica.is_leader());
-        largest(held.into_iter().filter(|(id, _)| is_led(*id)).map(|(_, it)| it))
-    }
-}
-
-impl Serve<GetHeldTopics> for Holds {
-    async fn serve(
+    /// Deletes the holds on a topic that name another cluster.
+    #[boxed]
+    pub async fn release(
         &self,
-        _: &Target,
-        _: GetHeldTopics,
-        _: Instant,
-    ) -> Result<HeldTopics, NotServed> {
-        Ok(HeldTopics(self.local_report()))
+        topic: Uuid,
+        cluster: Uuid,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        self.change(HoldChange::Release { topics: vec![topic], cluster }, deadline).await
+    }
+
+    async fn change(&self, change: HoldChange, deadline: Instant) -> Result<(), Error> {
+        let image = self.router.image();
+        image.require_level(HOLDS_LEVEL, "the hold of a mirror")?;
+        let target = Target::metadata(image.brokers().map(|broker| broker.id).collect());
+        self.router.route(&*self.controller, &target, ChangeHolds(change), deadline).await
     }
 }
 
@@ -268,16 +214,21 @@ fn dead_letter_hold(image: &Image, topic: &TopicName) -> Option<Hold> {
     Some(Hold { offset: Offset::ZERO, holder: Holder::DeadLetters(queue.name.clone()) })
 }
 
-/// Adds up the entries of each topic and holder, and returns the largest.
-fn largest(held: impl Iterator<Item = HeldTopic>) -> Vec<HeldTopic> {
-    let mut totals: BTreeMap<(TopicName, Holder), u64> = BTreeMap::new();
-    for HeldTopic { topic, holder, bytes, .. } in held {
-        *totals.entry((topic, holder)).or_default() += bytes;
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hold_shows_its_remaining_days_once_its_reader_has_been_idle_for_one() {
+        let running_time = &RunningTime::default();
+        let patience = Patience { running_time, now_ms: 0, idle_ms_max: IDLE_MS_MAX };
+        for (idle_ms, expected) in [
+            (DAY_MS - 1, None),
+            (DAY_MS, Some(29)),
+            (IDLE_MS_MAX - 1, Some(1)),
+            (IDLE_MS_MAX + 1, Some(0)),
+        ] {
+            assert_eq!(patience.days_left(-idle_ms), expected, "{idle_ms}");
+        }
     }
-    let totals =
-        totals.into_iter().map(|((topic, holder), bytes)| HeldTopic::new(topic, holder, bytes));
-    let mut totals: Vec<_> = totals.collect();
-    totals.sort_by_key(|it| std::cmp::Reverse(it.bytes));
-    totals.truncate(HELD_TOPICS_MAX);
-    totals
 }

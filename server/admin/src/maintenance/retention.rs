@@ -2,11 +2,12 @@
 //! that their topics' settings require. Every replica then deletes its own segments.
 //!
 //! Nothing is trimmed until the controller has confirmed those settings. A default `retention.ms`
-//! also waits for the [holds](super::holds) of readers. A partition with a
-//! replica on a low disk is checked every second, by the same rules. Each check also expires
-//! archived idempotency keys, because they keep entries in the log too.
+//! also waits for the [holds](super::holds) of readers, after the queues have parked the jobs that
+//! wait long. A partition with a replica on a low disk is checked every second. Each check also
+//! expires archived idempotency keys, because they keep entries in the log too.
 
-use super::holds::{HeldTopic, Hold, Holds};
+use super::held::HeldTopic;
+use super::holds::{Hold, Holds};
 use futures::StreamExt;
 use futures::stream;
 use protocol::TopicName;
@@ -19,7 +20,7 @@ use server_broker::transactions::Transactions;
 use server_core::config::LiveConfig;
 use server_core::fan_out::FanOut;
 use server_core::metadata::Topic;
-use server_core::removal::{Needed, Rules};
+use server_core::removal::{Needed, PARK_AHEAD_MS, Rules};
 use server_core::retention::Extent;
 use server_core::tasks::blocking;
 use std::io;
@@ -40,7 +41,8 @@ const TRIM_TIMEOUT: Duration = Duration::from_secs(10);
 /// aborted records.
 const EMPTY_HOLD_OFFSETS_MAX: u64 = 1024;
 
-/// A log in which retention would remove records if no reader needed them.
+/// A log in which retention would remove records if no reader needed them, or in which it is about
+/// to reach the jobs of a queue.
 struct DueLog {
     group: Group,
     name: TopicName,
@@ -52,6 +54,7 @@ struct DueLog {
     log_start: Offset,
     high_watermark: Offset,
     now_ms: i64,
+    has_queue: bool,
 }
 
 impl DueLog {
@@ -68,6 +71,16 @@ impl DueLog {
 
     fn start_without_readers(&self) -> Offset {
         self.rules.log_start(self.extent(), Needed::default(), self.now_ms)
+    }
+
+    /// Returns the offset below which jobs are parked, if the default retention is about to remove
+    /// their records.
+    fn park_below(&self) -> Option<Offset> {
+        let soon_ms = self.now_ms.saturating_add(PARK_AHEAD_MS);
+        let start = |needed| self.rules.log_start(self.extent(), needed, soon_ms);
+        let unheld = start(Needed::default());
+        let held = start(Needed { by_anybody: Some(Offset::ZERO), ..Needed::default() });
+        (self.has_queue && held < unheld).then_some(unheld)
     }
 
     fn depends_on_readers(&self) -> bool {
@@ -98,6 +111,7 @@ impl RetentionEnforcer {
 
     async fn check_periodically(&self) {
         loop {
+            self.holds.queues.unpark().await;
             let groups = self.router.node().groups();
             let due = self.due_logs(&groups, |group, error| {
                 tracing::warn!(partition = group.name(), %error, "cannot check retention");
@@ -144,7 +158,10 @@ impl RetentionEnforcer {
     }
 
     /// Trims the logs that are due, and returns the expired records that remain.
-    async fn enforce(&self, due: Vec<DueLog>) -> Vec<(GroupId, HeldTopic)> {
+    async fn enforce(&self, mut due: Vec<DueLog>) -> Vec<(GroupId, HeldTopic)> {
+        let parkings: Vec<_> = due.iter().map(|log| self.park_jobs(log)).collect();
+        stream::iter(parkings).in_any_order(TRIMS_IN_FLIGHT_MAX).count().await;
+        due.retain(|log| log.start_without_readers() > log.log_start);
         if due.is_empty() {
             return Vec::new();
         }
@@ -174,6 +191,14 @@ impl RetentionEnforcer {
         }
         stream::iter(trims).in_any_order(TRIMS_IN_FLIGHT_MAX).count().await;
         reports
+    }
+
+    async fn park_jobs(&self, log: &DueLog) {
+        let Some(end) = log.park_below() else { return };
+        let segments = log.sealed.iter().chain(&log.active);
+        let reached = segments.filter(|segment| segment.marker.next_offset <= end);
+        let appended_by_ms = reached.filter_map(|segment| segment.appended_ms).max();
+        self.holds.queues.park(log.group.id(), end, appended_by_ms.unwrap_or(log.now_ms)).await;
     }
 
     /// Describes the expired records that remain from `start` on, unless the holder has read them
@@ -253,7 +278,9 @@ impl RetentionEnforcer {
             log_start: missing.map_or(watermark.log_start, |missing| missing.offsets.end),
             high_watermark: watermark.high_watermark,
             now_ms: self.cluster.liveness().now_ms(),
+            has_queue,
         };
-        Ok(Some(log).filter(|log| log.start_without_readers() > log.log_start))
+        let is_due = log.start_without_readers() > log.log_start || log.park_below().is_some();
+        Ok(is_due.then_some(log))
     }
 }

@@ -14,6 +14,7 @@ use raft::Offset;
 use serde::{Deserialize, Serialize};
 use server_core::coordinator::{Committer, GroupName, OffsetCommit, offsets};
 use server_core::error::{Error, ErrorKind};
+use server_core::maps::CollectMap;
 use server_core::tasks::boxed;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
@@ -87,13 +88,16 @@ impl ConsumerGroups {
     ) -> Result<BTreeMap<TopicPartition, BTreeMap<String, u64>>, Error> {
         let mut positions: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
         if let Some(group) = only {
+            let mut committed: BTreeMap<TopicName, BTreeMap<u32, u64>> = BTreeMap::new();
             for row in self.committed_offsets(&GroupName::new(group)?, None).await? {
-                let at =
-                    TopicPartition::new(TopicName::new(&row.topic)?, PartitionId(row.partition));
-                positions
-                    .entry(at)
-                    .or_default()
-                    .extend(row.offset.map(|it| (group.to_owned(), it)));
+                let offsets = committed.entry(TopicName::new(&row.topic)?).or_default();
+                offsets.extend(row.offset.map(|offset| (row.partition, offset)));
+            }
+            // As for its lag, a stopped group has yet to read the other partitions of its topics.
+            for at in partitions.into_keys() {
+                let Some(offsets) = committed.get(&at.topic) else { continue };
+                let next = offsets.get(&at.partition.0).copied().unwrap_or(0);
+                positions.entry(at).or_default().insert(group.to_owned(), next);
             }
             return Ok(positions);
         }
@@ -108,8 +112,9 @@ impl ConsumerGroups {
             }
         }
         // Add the holds, because a member needs its partitions' records before its first commit.
-        for (at, (offset, group)) in self.holds(partitions).await? {
-            positions.entry(at).or_default().entry(group.to_string()).or_insert(offset);
+        let in_use = partitions.into_iter().map(|(at, id)| (at, (id, i64::MAX))).collect_map();
+        for (at, hold) in self.holds(in_use).await? {
+            positions.entry(at).or_default().entry(hold.group.to_string()).or_insert(hold.offset);
         }
         Ok(positions)
     }

@@ -479,6 +479,7 @@ impl ConsumerGroups {
         let mut due = coordinator.groups.with_groups(|groups| {
             let mut leadership = coordinator.leadership(term);
             leadership.set_retention(retention);
+            leadership.running_time.clone_from(self.router.image().running_time());
             leadership.due_within(groups, catalog, moment, self.rebalance_delay)
         });
         // An old retention may have been raised since, and a wrong clock makes every offset old.

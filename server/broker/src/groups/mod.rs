@@ -57,7 +57,7 @@ pub use origin::member_host;
 pub use partition_commits::GetPartitionCommits;
 pub(super) use pending::TransactionOffsets;
 pub use progress::GroupProgress;
-pub(super) use readers::{GetExpiringOffsets, GetHolds, StartAddedPartitions};
+pub(super) use readers::{GetExpiringOffsets, GetGroupHolds, GetHolds, StartAddedPartitions};
 pub use receipts::Receipt;
 pub use request::{
     AT_MOST_ONCE, AUTO_COMMIT, AUTO_OFFSET_RESET, CommitOffsets, Confirmation, Delivered, Gaps,

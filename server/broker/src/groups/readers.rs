@@ -7,30 +7,38 @@ use super::request::starts_at_earliest;
 use crate::replicas::READ_TIMEOUT;
 use crate::routing::{Call, NotServed, Serve, Target, declare_call, plain_messages};
 use futures::{StreamExt, TryStreamExt, stream};
+use protocol::levels::HOLDS_LEVEL;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use raft::Offset;
 use serde::{Deserialize, Serialize};
-use server_core::coordinator::readers::{self, Holds};
+use server_core::coordinator::readers::{self, GroupHold, HoldQuery, Holds};
 use server_core::coordinator::{Command, GroupName, OffsetCommit, Topics};
 use server_core::error::{Error, ErrorKind};
 use server_core::fan_out::{FanOut, join_all};
+use server_core::maps::CollectMap;
+use server_core::removal::LOW_DISK_IDLE_MS_MAX;
 use server_core::tasks::boxed;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// The period in which a group must have been active to hold records: the default `retention.ms`.
-const ACTIVE_PERIOD_MS: i64 = 7 * 24 * 3_600_000;
 /// The maximum number of groups whose start offsets are proposed concurrently.
 const GROUPS_IN_FLIGHT_MAX: usize = 16;
 
 /// Requests the offsets that a coordinator's groups hold in some partitions.
 #[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct GetGroupHolds(HoldQuery);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct GroupHolds(Holds);
+
+/// The same request below [`HOLDS_LEVEL`], where every broker applies a period of seven days.
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GetHolds(BTreeMap<TopicPartition, Uuid>);
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct CoordinatorHolds(Holds);
+pub(crate) struct CoordinatorHolds(BTreeMap<TopicPartition, (u64, GroupName)>);
 
 /// Stores offset 0 in the partitions that are about to be added to a topic, for each group of a
 /// coordinator that reads it. It replaces no offset, so it can be repeated and reordered.
@@ -53,26 +61,38 @@ pub(crate) struct GetExpiringOffsets {
 pub(crate) struct ExpiringOffsets(Vec<(GroupName, TopicPartition, u64)>);
 
 plain_messages!(GetHolds, CoordinatorHolds, StartAddedPartitions);
-plain_messages!(GetExpiringOffsets, ExpiringOffsets);
+plain_messages!(GetGroupHolds, GroupHolds, GetExpiringOffsets, ExpiringOffsets);
 
 declare_call!(GetHolds => CoordinatorHolds, 60, Safe);
 declare_call!(StartAddedPartitions => (), 61, Safe);
 declare_call!(GetExpiringOffsets => ExpiringOffsets, 117, Safe);
+declare_call!(GetGroupHolds => GroupHolds, 146, Safe);
 
 impl ConsumerGroups {
     /// Returns the holds of all groups on `partitions`. Fails unless every coordinator responds.
     #[boxed]
-    pub async fn holds(&self, partitions: BTreeMap<TopicPartition, Uuid>) -> Result<Holds, Error> {
-        let mut all = Holds::new();
+    pub async fn holds(&self, partitions: HoldQuery) -> Result<Holds, Error> {
         let deadline = Instant::now() + READ_TIMEOUT;
-        for reply in self.call_coordinators(GetHolds(partitions), deadline).await {
-            for (at, hold) in reply?.0 {
-                if all.get(&at).is_none_or(|lowest| hold < *lowest) {
-                    all.insert(at, hold);
-                }
+        let mut found = Vec::new();
+        if self.router.image().has_level(HOLDS_LEVEL) {
+            for reply in self.call_coordinators(GetGroupHolds(partitions), deadline).await {
+                found.extend(reply?.0);
+            }
+        } else {
+            let call = GetHolds(partitions.into_iter().map(|(at, (id, _))| (at, id)).collect_map());
+            for reply in self.call_coordinators(call, deadline).await {
+                found.extend(reply?.0.into_iter().map(|(at, (offset, group))| {
+                    (at, GroupHold { offset, group, idle_since_ms: None })
+                }));
             }
         }
-        Ok(all)
+        let mut lowest = Holds::new();
+        for (at, hold) in found {
+            if lowest.get(&at).is_none_or(|other| hold.precedes(other)) {
+                lowest.insert(at, hold);
+            }
+        }
+        Ok(lowest)
     }
 
     /// Returns the offsets that nobody has used after `used_by_ms`, by partition and group. Fails
@@ -141,6 +161,25 @@ impl ConsumerGroups {
     }
 }
 
+impl Serve<GetGroupHolds> for ConsumerGroups {
+    async fn serve(
+        &self,
+        target: &Target,
+        GetGroupHolds(partitions): GetGroupHolds,
+        deadline: Instant,
+    ) -> Result<GroupHolds, NotServed> {
+        let coordinator = self.coordinator(target.group)?;
+        let context =
+            CoordinatorContext { groups: self, coordinator: &coordinator, target, deadline };
+        context.confirm_leadership().await?;
+        // With old metadata, a member's pattern could miss a partition that it reads.
+        let topics = Topics::of(&*self.router.confirm_image(deadline).await?);
+        Ok(GroupHolds(coordinator.groups.with_groups(|groups| {
+            readers::holds(groups, &topics, &partitions, starts_at_earliest)
+        })))
+    }
+}
+
 impl Serve<GetHolds> for ConsumerGroups {
     async fn serve(
         &self,
@@ -148,16 +187,11 @@ impl Serve<GetHolds> for ConsumerGroups {
         GetHolds(partitions): GetHolds,
         deadline: Instant,
     ) -> Result<CoordinatorHolds, NotServed> {
-        let coordinator = self.coordinator(target.group)?;
-        let context =
-            CoordinatorContext { groups: self, coordinator: &coordinator, target, deadline };
-        context.confirm_leadership().await?;
-        // With old metadata, a member's pattern could miss a partition that it reads.
-        let topics = Topics::of(&*self.router.confirm_image(deadline).await?);
-        let since_ms = self.cluster.liveness().now_ms().saturating_sub(ACTIVE_PERIOD_MS);
-        Ok(CoordinatorHolds(coordinator.groups.with_groups(|groups| {
-            readers::holds(groups, &topics, &partitions, since_ms, starts_at_earliest)
-        })))
+        let since_ms = self.cluster.liveness().now_ms().saturating_sub(LOW_DISK_IDLE_MS_MAX);
+        let query = partitions.into_iter().map(|(at, id)| (at, (id, since_ms))).collect_map();
+        let GroupHolds(holds) = self.serve(target, GetGroupHolds(query), deadline).await?;
+        let rows = holds.into_iter().map(|(at, hold)| (at, (hold.offset, hold.group)));
+        Ok(CoordinatorHolds(rows.collect_map()))
     }
 }
 

@@ -117,7 +117,12 @@ impl ConsumerGroups {
     ) -> Result<BTreeSet<TopicPartition>, Error> {
         let image = self.router.image();
         let mut selected = BTreeSet::new();
-        for name in &reset.topics {
+        let mut topics: BTreeSet<TopicName> = reset.topics.iter().cloned().collect();
+        if reset.topics.is_empty() && reset.partitions.is_empty() {
+            // A partition without a commit would otherwise start elsewhere than the others.
+            topics = stored.map(|(topic, _)| TopicName::new(topic)).collect::<Result<_, _>>()?;
+        }
+        for name in &topics {
             let count = image.topic(name)?.partition_count();
             let all =
                 (0..count).map(|number| TopicPartition::new(name.clone(), PartitionId(number)));
@@ -126,12 +131,6 @@ impl ConsumerGroups {
         for tp in &reset.partitions {
             image.partition(&tp.topic, tp.partition)?;
             selected.insert(tp.clone());
-        }
-        if reset.topics.is_empty() && reset.partitions.is_empty() {
-            for (topic, partition) in stored {
-                let name = TopicName::new(topic)?;
-                selected.insert(TopicPartition::new(name, PartitionId(*partition)));
-            }
         }
         Ok(selected)
     }

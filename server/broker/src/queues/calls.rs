@@ -152,11 +152,19 @@ pub struct Redrive {
     pub offsets: Range<u64>,
 }
 
-/// The number of records that a redrive has queued.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Redriven(pub u64);
+/// Forgets the dead records among `offsets` of a partition.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct DiscardDead {
+    pub queue: String,
+    pub offsets: Range<u64>,
+}
 
-declare_call!(Redrive => Redriven, 99, NonIdempotent);
+/// The number of records that a redrive has queued, or a discard has forgotten.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct DeadChanged(pub u64);
+
+declare_call!(Redrive => DeadChanged, 99, NonIdempotent);
+declare_call!(DiscardDead => DeadChanged, 144, NonIdempotent);
 
 /// Requests the state of the queue partitions that a broker leads.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -260,6 +268,13 @@ pub enum Removal {
     },
 }
 
+impl Removal {
+    /// Returns whether parked jobs go too. They outlast a trim and a size limit.
+    pub const fn removes_parked(self) -> bool {
+        matches!(self, Self::Below(u64::MAX) | Self::Retention { ms: Some(_), .. })
+    }
+}
+
 declare_call!(CountAtRisk => JobsAtRisk, 108, Safe);
 
 /// Requests the schedules of one queue, or of all, in the partitions that the broker leads.
@@ -281,4 +296,4 @@ pub struct ScheduleStatus {
 
 declare_call!(GetSchedules => Vec<ScheduleStatus>, 109, Safe);
 
-plain_messages!(ListJobs, MarkJobs, BTreeMap<u64, JobStatus>, CountAtRisk, JobsAtRisk, GetSchedules, GetQueueDetails, ListDead, ExportProgress, Exported, ImportProgress, Acquire, AwaitRecords, Settle, Redrive, Redriven);
+plain_messages!(ListJobs, MarkJobs, BTreeMap<u64, JobStatus>, CountAtRisk, JobsAtRisk, GetSchedules, GetQueueDetails, ListDead, ExportProgress, Exported, ImportProgress, Acquire, AwaitRecords, Settle, Redrive, DiscardDead, DeadChanged);

@@ -1,22 +1,62 @@
-//! Lists the dead records of a queue.
+//! Lists and counts the dead records of queues.
 
 use super::Queues;
 use super::calls::ListDead;
 use super::settle::check_range;
-use crate::routing::{NotServed, Serve, Target};
+use crate::routing::{NotServed, Serve, Target, declare_call, plain_messages};
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::api::{DeadRecord, QUEUE_RECORDS_MAX};
 use protocol::{PartitionId, TopicPartition};
+use serde::{Deserialize, Serialize};
 use server_core::error::Error;
-use server_core::fan_out::FanOut;
+use server_core::fan_out::{FanOut, join_all};
 use server_core::metadata::Queue;
 use server_core::tasks::boxed;
+use std::collections::BTreeMap;
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// The maximum number of partitions that one page asks at the same time.
 const LISTS_IN_FLIGHT_MAX: usize = 16;
+/// The time that a broker has to respond to [`CountDead`].
+const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Requests the dead jobs in the partitions that a broker leads.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct CountDead;
+
+/// The dead jobs of a queue that have no copy in a dead letter.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct DeadJobs {
+    pub count: u64,
+    /// Whether they keep the queue from taking jobs in some partition.
+    pub stop_queue: bool,
+}
+
+plain_messages!(CountDead);
+
+declare_call!(CountDead => Vec<(String, DeadJobs)>, 145, Safe);
 
 impl Queues {
+    /// Returns the dead jobs of each queue that has any, from the brokers that respond.
+    #[boxed]
+    pub async fn dead_jobs(&self) -> BTreeMap<String, DeadJobs> {
+        let image = self.router.image();
+        let mut totals: BTreeMap<String, DeadJobs> = BTreeMap::new();
+        if image.queues().next().is_none() {
+            return totals;
+        }
+        let deadline = Instant::now() + COUNT_TIMEOUT;
+        let calls: Vec<_> =
+            image.brokers().map(|it| self.call_broker(it.id, CountDead, deadline)).collect();
+        for (queue, dead) in join_all(calls).await.into_iter().flatten().flatten() {
+            let total = totals.entry(queue).or_default();
+            total.count += dead.count;
+            total.stop_queue |= dead.stop_queue;
+        }
+        totals
+    }
+
     /// Returns the offset of a queue's first dead record in a partition.
     #[boxed]
     pub async fn first_dead(
@@ -96,5 +136,25 @@ impl Serve<ListDead> for Queues {
             })
             .collect()
         }))
+    }
+}
+
+impl Serve<CountDead> for Queues {
+    async fn serve(
+        &self,
+        _: &Target,
+        _: CountDead,
+        _: Instant,
+    ) -> Result<Vec<(String, DeadJobs)>, NotServed> {
+        let image = self.router.image();
+        let leaders = image.queues().flat_map(|queue| self.local_leaders(queue));
+        let counts = leaders.filter_map(|leader| {
+            let dead = leader.update(|dispatcher, _| DeadJobs {
+                count: dispatcher.dead_without_letters(),
+                stop_queue: dispatcher.has_too_many_dead(),
+            });
+            (dead.count > 0).then(|| (leader.queue_name.clone(), dead))
+        });
+        Ok(counts.collect())
     }
 }

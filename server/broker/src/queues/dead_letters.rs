@@ -151,7 +151,8 @@ impl Queues {
         for dying in dying {
             let offset = dying.offset;
             let is_read = chunk.as_ref().is_some_and(|it| it.offsets.contains(&offset));
-            if offset >= log_start && !is_read {
+            let exists = offset >= log_start || leader.state.lock().dispatcher.is_parked(offset);
+            if exists && !is_read {
                 if bytes >= CHUNKS_BYTES_MAX {
                     break;
                 }

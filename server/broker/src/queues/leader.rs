@@ -12,7 +12,7 @@ use server_core::partition::{
     CompactionDecisions, Partition, PartitionReadError, PartitionState, PartitionTransactions,
     ReadView,
 };
-use server_core::queue::{Dispatcher, Disposition, Holder, PartitionQueues};
+use server_core::queue::{Dispatcher, Disposition, Holder, PartitionQueues, Source};
 use server_core::tasks::boxed;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -258,6 +258,13 @@ impl QueueLeader {
     /// Returns whether a receiver may find a record.
     pub(super) fn has_records(&self) -> bool {
         self.update(|dispatcher, end| has_records(dispatcher, end))
+    }
+
+    /// Returns the source of the records from an offset on.
+    pub(super) fn source(&self, from: u64) -> Source {
+        // Read the log start first. The jobs below it were parked before it moved.
+        let log_start = self.replica.watermark().log_start.get();
+        self.state.lock().dispatcher.source(from, log_start)
     }
 
     /// Adopts the current settings.

@@ -3,14 +3,16 @@
 //! ```text
 //!   admin        ── creates, changes, resets and deletes queues
 //!   receive      ── gathers records from all brokers, with a long poll
-//!   settle       ── routes acknowledgements and redrives to their partitions
+//!   settle       ── routes acknowledgements, redrives and discards to their partitions
 //!   describe     ── the counts of all partitions; `record_progress` describes one record
-//!   dead         ── lists dead records
+//!   dead         ── lists and counts dead records
 //!   jobs         ── lists, cancels and hastens scheduled jobs
 //!   risk         ── counts the scheduled jobs that are removed before their time
+//!   parking      ── parks the jobs that wait longer than the log keeps their records
 //!   transfer     ── exports and imports the progress, for backups and mirrors
 //!   leader       ── a queue in one partition that this node leads
-//!     ├── acquire, reader ── lock records and read them from the log
+//!     ├── acquire         ── locks records
+//!     ├── log_read        ── reads them from the log or the parked jobs, for the `reader`'s chunks
 //!     ├── upcoming        ── copies the records that are wanted out of order
 //!     ├── job_index       ── remembers single scheduled jobs
 //!     ├── search          ── the reads that fill those two
@@ -34,6 +36,8 @@ mod job_index;
 mod jobs;
 mod leader;
 mod letter;
+mod log_read;
+mod parking;
 mod reader;
 mod receive;
 mod record_progress;
@@ -48,11 +52,13 @@ mod upcoming;
 pub use acquire::{AcquireLimits, Acquired, DeliveredRange, RECEIVE_BYTES_MAX};
 pub use admin::QueueEdit;
 pub use calls::{
-    Acquire, AwaitRecords, CountAtRisk, ExportProgress, GetQueueDetails, GetSchedules,
+    Acquire, AwaitRecords, CountAtRisk, DiscardDead, ExportProgress, GetQueueDetails, GetSchedules,
     ImportProgress, ListDead, ListJobs, MarkJobs, PartitionDetails, Redrive, Removal, Settle,
 };
+pub use dead::{CountDead, DeadJobs};
 pub use jobs::JobFilter;
 pub use leader::{PendingCommit, QueueLeader};
+pub use parking::CountParked;
 pub use receive::Receive;
 pub use record_progress::GetRecordProgress;
 
@@ -131,7 +137,7 @@ impl Queues {
             upcoming: Arc::new(Semaphore::new(upcoming)),
             // One MiB indexes 40,000 jobs. Jobs that do not fit are read for each request.
             job_indexes: Arc::new(Semaphore::new(memory - read_ahead - upcoming)),
-            decompressions: Arc::new(Semaphore::new(reader::DECOMPRESSIONS_MAX)),
+            decompressions: Arc::new(Semaphore::new(log_read::DECOMPRESSIONS_MAX)),
             dead_letter_writers: Semaphore::new(dead_letters::WRITERS_MAX),
             incomplete_letters: AtomicU64::new(0),
             tasks,

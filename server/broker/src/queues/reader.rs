@@ -1,28 +1,16 @@
-//! Reads the committed records of a partition for a queue, and keeps the latest reads decoded for
-//! the next receivers.
+//! The decoded records of a partition, of which a queue keeps the latest for the next receivers.
 
-use super::Queues;
 use super::upcoming::{Upcoming, copy_wanted};
-use crate::routing::{NotServed, Target};
 use protocol::batch::{BatchError, Compression, EncodedRecord, RecordBatch, RecordRef, Records};
-use server_core::client_limits::MemoryReservation;
-use server_core::error::{Error, ErrorKind};
 use server_core::memory::decompression;
 use server_core::queue::{Arrival, Slot, delivery_time};
-use server_core::tasks::blocking;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, timeout_at};
 
 /// The maximum memory of the chunks that all queues on a node keep between requests.
 pub(super) const READ_AHEAD_BYTES_MAX: usize = 16 << 20;
-/// The stored size of one read. A larger batch is read whole.
-pub(super) const READ_BYTES: u64 = 64 << 10;
-/// The stored size of a read that looks for scattered records. A read from the tier downloads about
-/// this much in any case.
-pub(super) const SEARCH_BYTES: u64 = 1 << 20;
 /// The maximum number of records in a chunk.
 const CHUNK_RECORDS_MAX: usize = 2048;
 /// The decoded size at which no further batch is added to a chunk.
@@ -32,8 +20,6 @@ const CHUNKS_MAX: usize = 2;
 /// The size of a decompressed batch above which a chunk copies about this much of it, instead of
 /// keeping all of it.
 const SHARED_BATCH_BYTES_MAX: usize = 4 << 20;
-/// The maximum number of chunks that a node decompresses concurrently.
-pub(super) const DECOMPRESSIONS_MAX: usize = 4;
 
 /// A record with its place in the log.
 #[derive(Clone)]
@@ -55,97 +41,6 @@ pub(super) fn arrival_of<'a>(record: &RecordRef<'a>) -> Arrival<'a> {
     Arrival { key: record.key, timestamp: record.timestamp, due_ms }
 }
 
-/// The result of one read, before it is decoded.
-pub(super) struct LogRead<'a> {
-    queues: &'a Queues,
-    target: &'a Target,
-    from: u64,
-    deadline: Instant,
-    batches: Vec<RecordBatch>,
-    memory: Vec<MemoryReservation>,
-    /// The offsets of the batches. The first one may begin before `from`.
-    pub offsets: Range<u64>,
-}
-
-impl<'a> LogRead<'a> {
-    /// Reads about `bytes` from an offset, which must be below the last stable offset.
-    pub(super) async fn read(
-        queues: &'a Queues,
-        target: &'a Target,
-        from: u64,
-        bytes: u64,
-        deadline: Instant,
-    ) -> Result<Self, NotServed> {
-        let read = queues.replicas.read_committed(target, from, bytes, deadline);
-        let (batches, memory) = Box::pin(read).await?;
-        let start = batches.first().map_or(from, |it| it.base_offset().cast_unsigned());
-        let end = batches.last().map_or(from, |it| it.next_offset().cast_unsigned());
-        if end <= from {
-            let message = format!("{}: offset {from} was removed during the read", target.name);
-            return Err(Error::new(ErrorKind::OffsetOutOfRange, message).into());
-        }
-        Ok(Self { queues, target, from, deadline, batches, memory, offsets: start..end })
-    }
-
-    /// Returns the chunk that starts where the read does, and a batch for each `wanted` record.
-    pub(super) async fn into_chunk(
-        self,
-        wanted: BTreeSet<u64>,
-    ) -> Result<(Chunk, Vec<RecordBatch>), NotServed> {
-        let from = self.from;
-        self.decode(move |batches| Chunk::decode(from, batches, &wanted)).await
-    }
-
-    /// Returns what `select` makes of the records from the start of the read on.
-    pub(super) async fn select<T: Send + 'static>(
-        self,
-        select: impl Fn(u64, &RecordRef<'_>) -> Option<T> + Send + 'static,
-    ) -> Result<Vec<T>, NotServed> {
-        let from = self.from.cast_signed();
-        let decode = move |batches: Vec<RecordBatch>| {
-            let mut selected = Vec::new();
-            for batch in batches {
-                for record in decompression::decode(&batch)?.iter_from(from) {
-                    let record = record?;
-                    selected.extend(select(record.offset.cast_unsigned(), &record));
-                }
-            }
-            Ok(selected)
-        };
-        self.decode(decode).await
-    }
-
-    /// Runs `decode`, on another thread if it has to decompress.
-    async fn decode<T: Send + 'static>(
-        self,
-        decode: impl FnOnce(Vec<RecordBatch>) -> Result<T, BatchError> + Send + 'static,
-    ) -> Result<T, NotServed> {
-        let Self { queues, target, from, deadline, batches, memory: _memory, .. } = self;
-        let failed = |reason: &dyn std::fmt::Display| {
-            Error::new(
-                ErrorKind::PartitionBroken,
-                format!("{}: cannot decode offset {from}: {reason}", target.name),
-            )
-        };
-        let decoded = if batches.iter().all(|batch| batch.compression() == Compression::None) {
-            decode(batches)
-        } else {
-            let permit = timeout_at(deadline, Arc::clone(&queues.decompressions).acquire_owned());
-            let permit = permit.await.map_err(|_elapsed| {
-                let message = format!("{}: timed out waiting to decompress a batch", target.name);
-                Error::new(ErrorKind::ReadTimedOut, message)
-            })?;
-            let decode = move || {
-                // Hold the permit on the thread, which continues even if the request is cancelled.
-                let _permit = permit;
-                decode(batches)
-            };
-            blocking(decode).await.map_err(|error| failed(&error))?
-        };
-        Ok(decoded.map_err(|error| failed(&error))?)
-    }
-}
-
 /// All committed records in a range of offsets.
 pub struct Chunk {
     pub offsets: Range<u64>,
@@ -155,19 +50,8 @@ pub struct Chunk {
 }
 
 impl Chunk {
-    /// Reads a chunk that starts at `offset`, which must be below the last stable offset.
-    pub async fn read(
-        queues: &Queues,
-        target: &Target,
-        offset: u64,
-        deadline: Instant,
-    ) -> Result<Self, NotServed> {
-        let batches = LogRead::read(queues, target, offset, READ_BYTES, deadline).await?;
-        Ok(batches.into_chunk(BTreeSet::new()).await?.0)
-    }
-
     /// Decodes each batch at most once, for the chunk and for the copies of the `wanted` records.
-    fn decode(
+    pub(super) fn decode(
         from: u64,
         batches: Vec<RecordBatch>,
         wanted: &BTreeSet<u64>,
@@ -218,6 +102,16 @@ impl Chunk {
         }
         self.offsets.end = batch.next_offset().cast_unsigned();
         Ok(self.bytes < CHUNK_BYTES_MAX)
+    }
+
+    /// Makes the chunk end at another offset. It must have all records below that one.
+    pub(super) fn end_at(&mut self, end: u64) {
+        self.offsets.end = end;
+        self.records.retain(|record| record.offset < end);
+    }
+
+    pub(super) fn records(&self) -> &[LogRecord] {
+        &self.records
     }
 
     /// Returns the slots of the records that have a delivery time.

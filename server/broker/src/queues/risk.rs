@@ -105,7 +105,7 @@ impl Queues {
         &self,
         leader: &QueueLeader,
         ranges: Vec<TimedRange>,
-        removals: &Removals,
+        (removals, removes_parked): (&Removals, bool),
         deadline: Instant,
     ) -> JobsAtRisk {
         let now_ms = leader.wall_ms();
@@ -117,7 +117,8 @@ impl Queues {
         let mut jobs = 0;
         let visited = self.visit_jobs(leader, ranges, deadline, |dispatcher, job| {
             let is_removed = job.slot.due_ms > now_ms.max(removals.time_of(job.slot.offset));
-            jobs += u64::from(is_removed && dispatcher.is_waiting(job.slot));
+            let is_kept = !removes_parked && dispatcher.is_parked(job.slot.offset);
+            jobs += u64::from(is_removed && !is_kept && dispatcher.is_waiting(job.slot));
         });
         let is_complete = visited.await.is_ok();
         counted(jobs, is_complete)
@@ -141,8 +142,9 @@ impl Queues {
         let removals = removals_of(leader, early).await?;
         unread.start = unread.start.max(leader.log.local_start());
         let backlog = vec![(unread, latest_ms)];
-        let in_backlog = self.count_removed(leader, backlog, &removals, backlog_deadline).await;
-        Ok(in_backlog.jobs + self.count_removed(leader, spans, &removals, deadline).await.jobs)
+        let removal = (&removals, ms.is_some());
+        let in_backlog = self.count_removed(leader, backlog, removal, backlog_deadline).await;
+        Ok(in_backlog.jobs + self.count_removed(leader, spans, removal, deadline).await.jobs)
     }
 }
 
@@ -165,7 +167,9 @@ impl Serve<CountAtRisk> for Queues {
         let is_stable = leader.await_stable(removals.end_before(i64::MAX), patience).await;
         let (mut ranges, unread) = search_ranges(&leader);
         ranges.push(unread);
-        let count = self.count_removed(&leader, ranges, &removals, deadline).await;
+        let count = self
+            .count_removed(&leader, ranges, (&removals, call.removal.removes_parked()), deadline)
+            .await;
         Ok(counted(count.jobs, count.is_complete && is_stable))
     }
 }

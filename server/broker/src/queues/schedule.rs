@@ -124,7 +124,7 @@ impl Queues {
 
     /// Reads a chunk that is not for a receiver.
     pub async fn inspect(&self, leader: &QueueLeader, offset: u64) -> Result<Chunk, NotServed> {
-        Chunk::read(self, &leader.target, offset, Instant::now() + READ_TIMEOUT).await
+        Chunk::read(self, leader, offset, Instant::now() + READ_TIMEOUT).await
     }
 }
 

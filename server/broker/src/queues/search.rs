@@ -4,7 +4,8 @@
 use super::Queues;
 use super::job_index::IndexedJob;
 use super::leader::QueueLeader;
-use super::reader::{Chunk, LogRead, READ_BYTES, Reader, SEARCH_BYTES, arrival_of};
+use super::log_read::{LogRead, READ_BYTES, SEARCH_BYTES};
+use super::reader::{Chunk, Reader, arrival_of};
 use crate::routing::NotServed;
 use protocol::batch::RecordRef;
 use protocol::partitioner::murmur2;
@@ -29,7 +30,7 @@ impl Queues {
             && leader.update(|dispatcher, end| offset < dispatcher.unread(end).offsets.start);
         let is_evicted = offset < leader.log.local_start();
         let bytes = if is_jump && is_evicted { SEARCH_BYTES } else { READ_BYTES };
-        let batches = LogRead::read(self, &leader.target, offset, bytes, deadline).await?;
+        let batches = LogRead::read(self, leader, offset, bytes, deadline).await?;
         let upcoming = &mut reader.upcoming;
         let mut wanted = BTreeSet::new();
         if is_jump {
@@ -130,7 +131,7 @@ impl Queues {
         bytes: u64,
         deadline: Instant,
     ) -> Result<Option<LogRead<'a>>, NotServed> {
-        match LogRead::read(self, &leader.target, from, bytes, deadline).await {
+        match LogRead::read(self, leader, from, bytes, deadline).await {
             Err(_) if from < leader.replica.watermark().log_start.get() => Ok(None),
             result => result.map(Some),
         }

@@ -1,9 +1,10 @@
 //! Routes the decisions of HTTP workers, and redrives, to the leaders of their partitions.
 
-use super::calls::{Redrive, Redriven, Settle};
+use super::calls::{DeadChanged, DiscardDead, Redrive, Settle};
+use super::leader::QueueLeader;
 use super::sweep::current_cursor;
 use super::{Queues, placements};
-use crate::routing::{NotServed, Serve, Target};
+use crate::routing::{Call, NotServed, Serve, Target};
 use futures::{StreamExt, stream};
 use protocol::TopicPartition;
 use protocol::api::{QUEUE_RECORDS_MAX, REJECT_REASON_BYTES_MAX, ReceiptStatus};
@@ -11,11 +12,14 @@ use protocol::levels::POSTPONE_LEVEL;
 use raft::GroupId;
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::Queue;
-use server_core::queue::{DELAY_MS_MAX, DeliveryReceipt, Disposition, Holder, LOCK_MS, names};
+use server_core::queue::{
+    DELAY_MS_MAX, DeliveryReceipt, Dispatcher, Disposition, Holder, LOCK_MS, names,
+};
 use server_core::tasks::boxed;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
 use tokio::time::Instant;
 
 /// The maximum number of partitions that one request calls at the same time.
@@ -128,6 +132,32 @@ impl Queues {
         only: Option<(TopicPartition, Range<u64>)>,
         deadline: Instant,
     ) -> Result<u64, Error> {
+        let call = |offsets| Redrive { queue: queue.name.clone(), offsets };
+        self.change_dead(queue, only, (call, "redrove"), deadline).await
+    }
+
+    /// Forgets dead records, which are selected and counted as for [`Self::redrive`].
+    #[boxed]
+    pub async fn discard(
+        &self,
+        queue: &Queue,
+        only: Option<(TopicPartition, Range<u64>)>,
+        deadline: Instant,
+    ) -> Result<u64, Error> {
+        let call = |offsets| DiscardDead { queue: queue.name.clone(), offsets };
+        self.change_dead(queue, only, (call, "discarded"), deadline).await
+    }
+
+    async fn change_dead<C: Call<Reply = DeadChanged> + Clone + Sync>(
+        &self,
+        queue: &Queue,
+        only: Option<(TopicPartition, Range<u64>)>,
+        (call, verb): (impl FnOnce(Range<u64>) -> C, &str),
+        deadline: Instant,
+    ) -> Result<u64, Error>
+    where
+        Self: Serve<C>,
+    {
         let image = self.router.image();
         let (targets, offsets) = if let Some((at, offsets)) = only {
             (vec![self.router.partition(&at.topic, at.partition)?], offsets)
@@ -136,18 +166,18 @@ impl Queues {
                 .map(|placement| Target::from_placement(image.name_of(placement.group), placement));
             (targets.collect(), 0..u64::MAX)
         };
-        let call = &Redrive { queue: queue.name.clone(), offsets };
+        let call = &call(offsets);
         let calls = stream::iter(targets).map(|target: Target| async move {
             Box::pin(self.router.route(self, &target, call.clone(), deadline))
                 .await
-                .map(|Redriven(count)| count)
+                .map(|DeadChanged(count)| count)
         });
-        total_redriven(calls.buffer_unordered(CALLS_IN_FLIGHT_MAX).collect().await)
+        total_changed(verb, calls.buffer_unordered(CALLS_IN_FLIGHT_MAX).collect().await)
     }
 }
 
-/// Adds up the redrives of partitions. The result is a refusal only if none can have taken effect.
-fn total_redriven(results: Vec<Result<u64, Error>>) -> Result<u64, Error> {
+/// Adds up the changes in partitions. The result is a refusal only if none can have taken effect.
+fn total_changed(verb: &str, results: Vec<Result<u64, Error>>) -> Result<u64, Error> {
     let count: u64 = results.iter().flatten().sum();
     let errors = results.into_iter().filter_map(Result::err);
     match errors.max_by_key(|error| error.kind == ErrorKind::OutcomeUnknown) {
@@ -155,7 +185,7 @@ fn total_redriven(results: Vec<Result<u64, Error>>) -> Result<u64, Error> {
         Some(error) if count == 0 => Err(error),
         Some(error) => {
             let message = format!(
-                "redrove at least {count} of the dead records; repeat the request for the rest: {}",
+                "{verb} at least {count} of the dead records; repeat the request for the rest: {}",
                 error.message
             );
             Err(Error::new(ErrorKind::OutcomeUnknown, message))
@@ -199,12 +229,42 @@ impl Serve<Redrive> for Queues {
         target: &Target,
         call: Redrive,
         deadline: Instant,
-    ) -> Result<Redriven, NotServed> {
+    ) -> Result<DeadChanged, NotServed> {
         let leader = self.leader(&call.queue, target.group)?;
-        let count = leader.update(|dispatcher, _| dispatcher.redrive(&call.offsets));
-        leader.commit().wait(deadline).await?;
-        Ok(Redriven(count))
+        apply_to_dead(&leader, &call.offsets, Dispatcher::redrive, deadline).await
     }
+}
+
+impl Serve<DiscardDead> for Queues {
+    async fn serve(
+        &self,
+        target: &Target,
+        call: DiscardDead,
+        deadline: Instant,
+    ) -> Result<DeadChanged, NotServed> {
+        let leader = self.leader(&call.queue, target.group)?;
+        apply_to_dead(&leader, &call.offsets, Dispatcher::discard, deadline).await
+    }
+}
+
+async fn apply_to_dead(
+    leader: &Arc<QueueLeader>,
+    offsets: &Range<u64>,
+    change: fn(&mut Dispatcher, &Range<u64>) -> u64,
+    deadline: Instant,
+) -> Result<DeadChanged, NotServed> {
+    let count = leader.update(|dispatcher, _| {
+        (!dispatcher.lacks_room_to_split(offsets)).then(|| change(dispatcher, offsets))
+    });
+    let Some(count) = count else {
+        let message = format!(
+            "queue {} has too many dead jobs in {} to single out this one; select the partition",
+            leader.queue_name, leader.target.name
+        );
+        return Err(Error::new(ErrorKind::PolicyViolation, message).into());
+    };
+    leader.commit().wait(deadline).await?;
+    Ok(DeadChanged(count))
 }
 
 /// Checks that an optional parameter is within its limits.

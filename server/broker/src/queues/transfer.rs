@@ -2,8 +2,11 @@
 
 use super::Queues;
 use super::calls::{ExportProgress, Exported, ImportProgress};
+use super::job_index::JobIndex;
+use super::reader::Reader;
 use crate::routing::{NotServed, Serve, Target};
 use protocol::TopicPartition;
+use protocol::levels::PARKING_LEVEL;
 use server_core::error::{Error, ErrorKind};
 use server_core::metadata::Queue;
 use server_core::queue::{CopySource, Progress, TRANSFER_BYTES_MAX};
@@ -67,6 +70,10 @@ impl Serve<ImportProgress> for Queues {
     ) -> Result<(), NotServed> {
         let ImportProgress { queue, source, rewinds, progress } = call;
         let mut progress = Progress::import(&progress)?;
+        let has_parked = progress.has_parked();
+        if has_parked {
+            self.router.image().require_level(PARKING_LEVEL, "a queue with parked jobs")?;
+        }
         let leader = self.current_leader(&queue, target)?;
         let imported = leader.update(|dispatcher, end| {
             if dispatcher.counts(end).locked > 0 {
@@ -92,6 +99,11 @@ impl Serve<ImportProgress> for Queues {
             Error::new(ErrorKind::IllegalState, message)
         })?;
         leader.state.lock().unscheduled_below = 0;
+        if has_parked {
+            // Earlier reads took the offsets of these jobs for gaps in the log.
+            *leader.job_index.lock().await = JobIndex::default();
+            *leader.reader.lock().await = Reader::default();
+        }
         leader.commit().wait(deadline).await
     }
 }

@@ -41,6 +41,14 @@ impl Replicas {
         let call = GetExpiryEnd { ms: retention.ms, bytes: retention.bytes, horizon };
         Ok(Box::pin(self.router.route(self, &target, call, deadline)).await?.0)
     }
+
+    /// Returns the log start of a local replica after the next removal by `retention`, and the time
+    /// of that removal.
+    #[boxed]
+    pub async fn next_removal(&self, group: &Group, retention: Retention) -> Option<(u64, i64)> {
+        let tier = self.local_replica(group.id())?.tier().snapshot();
+        removals_of(group, &tier, retention).await.ok()?.first()
+    }
 }
 
 impl Serve<GetExpiryEnd> for Replicas {

@@ -20,6 +20,7 @@ use super::visibility::Catalog;
 use super::{
     Command, Due, Group, GroupName, Groups, MemberId, MemberSpec, Sessions, Target, Topics,
 };
+use crate::removal::RunningTime;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
@@ -42,6 +43,8 @@ pub struct Leadership {
     orphan_free_revision: Option<u64>,
     retention: Retention,
     offset_retention: Option<Duration>,
+    /// The clock by which idle groups are evicted.
+    pub running_time: RunningTime,
     pub share_groups: ShareGroups,
 }
 
@@ -162,7 +165,13 @@ impl Leadership {
             }
         }
         self.check_orphans(groups, catalog.topics, at.now, &mut due);
-        let expired = self.retention.due(groups, catalog.topics, at, self.offset_retention);
+        let expired = self.retention.due(
+            groups,
+            catalog.topics,
+            at,
+            self.offset_retention,
+            &self.running_time,
+        );
         due.commands.extend(expired.commands);
         if let Some(next) = expired.next {
             due.schedule_check(next);

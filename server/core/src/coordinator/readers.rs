@@ -20,29 +20,53 @@ use super::offsets::Committed;
 use super::subscription::{Resolver, Subscription};
 use super::target::Topics;
 use protocol::{TopicName, TopicPartition};
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
-/// For each partition, the lowest offset that a group holds, and that group.
-pub type Holds = BTreeMap<TopicPartition, (u64, GroupName)>;
+/// The position of a group in a partition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupHold {
+    pub offset: u64,
+    pub group: GroupName,
+    /// The last time at which the group used the partition, or `None` if it does now.
+    pub idle_since_ms: Option<i64>,
+}
 
-/// Returns the holds in `partitions`, each of which has the id of its topic. The period began at
-/// `active_since_ms`.
+impl GroupHold {
+    /// Returns whether this hold keeps more than `other`, or the same records for longer.
+    pub fn precedes(&self, other: &Self) -> bool {
+        let rank = |it: &Self| (it.offset, Reverse(it.idle_since_ms.unwrap_or(i64::MAX)));
+        rank(self) < rank(other)
+    }
+}
+
+/// The lowest hold in each partition.
+pub type Holds = BTreeMap<TopicPartition, GroupHold>;
+
+/// Some partitions, each with the id of its topic and the start of its period.
+pub type HoldQuery = BTreeMap<TopicPartition, (Uuid, i64)>;
+
+/// Returns the holds in `partitions`.
 pub fn holds(
     groups: &Groups,
     topics: &Topics,
-    partitions: &BTreeMap<TopicPartition, Uuid>,
-    active_since_ms: i64,
+    partitions: &HoldQuery,
     starts_at_earliest: impl Fn(&MemberSpec) -> bool,
 ) -> Holds {
     let mut holds = Holds::new();
     for (name, group, offsets) in groups.iter() {
-        let mut hold = |at: &TopicPartition, offset: u64| {
-            if holds.get(at).is_none_or(|(lowest, _)| offset < *lowest) {
-                holds.insert(at.clone(), (offset, name.clone()));
+        let mut hold = |at: &TopicPartition, offset: u64, idle_since_ms: Option<i64>| {
+            let hold = GroupHold { offset, group: name.clone(), idle_since_ms };
+            if holds.get(at).is_none_or(|lowest| hold.precedes(lowest)) {
+                holds.insert(at.clone(), hold);
             }
         };
-        let rows = offsets.iter().filter(|(at, it)| partitions.get(at) == Some(&it.topic_id));
+        let rows = offsets.iter().filter_map(|(at, stored)| {
+            let (id, period_start_ms) = partitions.get(at)?;
+            (*id == stored.topic_id).then_some((at, stored, *period_start_ms))
+        });
         let mut rows = rows.peekable();
         if rows.peek().is_some() {
             let classic = groups.classic(name).ok();
@@ -50,20 +74,24 @@ pub fn holds(
                 group.members().len() > 0 || classic.is_some_and(|it| !it.members.is_empty());
             let left_at_ms = group.emptied_at_ms().max(classic.and_then(|it| it.emptied_at_ms));
             let in_use = topics_in_use(groups, name, topics);
-            for (at, stored) in rows {
-                let is_in_use = match &in_use {
-                    Some(in_use) => in_use.contains(at.topic.as_str()),
-                    None => has_members || left_at_ms >= Some(active_since_ms),
+            for (at, stored, period_start_ms) in rows {
+                let committed_ms = stored.committed_at_ms;
+                let idle_since_ms = match &in_use {
+                    Some(in_use) if in_use.contains(at.topic.as_str()) => None,
+                    Some(_) => Some(committed_ms),
+                    None if has_members => None,
+                    None => left_at_ms.max(Some(committed_ms)),
                 };
-                if is_in_use || stored.committed_at_ms >= active_since_ms {
-                    hold(at, stored.offset.get());
+                if idle_since_ms.is_none_or(|since_ms| since_ms >= period_start_ms) {
+                    hold(at, stored.offset.get(), idle_since_ms);
                 }
             }
         }
         for (_, member) in group.members().filter(|(_, it)| starts_at_earliest(it.spec())) {
-            for (at, id) in member.target().iter().filter_map(|at| partitions.get_key_value(at)) {
+            let assigned = member.target().iter().filter_map(|at| partitions.get_key_value(at));
+            for (at, (id, _)) in assigned {
                 if offsets.get(at).is_none_or(|stored| stored.topic_id != *id) {
-                    hold(at, 0);
+                    hold(at, 0, None);
                 }
             }
         }
@@ -151,9 +179,9 @@ mod tests {
     }
 
     fn held(groups: &Groups, starts_at_earliest: bool) -> Option<(u64, String)> {
-        let partitions = [(tp("t", 0), Uuid::nil())].into();
-        let all = holds(groups, &catalog(), &partitions, PERIOD_START_MS, |_| starts_at_earliest);
-        all.into_values().next().map(|(offset, name)| (offset, name.to_string()))
+        let partitions = [(tp("t", 0), (Uuid::nil(), PERIOD_START_MS))].into();
+        let all = holds(groups, &catalog(), &partitions, |_| starts_at_earliest);
+        all.into_values().next().map(|hold| (hold.offset, hold.group.to_string()))
     }
 
     #[test]

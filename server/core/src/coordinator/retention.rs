@@ -23,6 +23,7 @@ use super::readers::topics_in_use;
 use super::sessions::Due;
 use super::target::Topics;
 use crate::maps::CollectMap;
+use crate::removal::RunningTime;
 use protocol::TopicName;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -30,7 +31,8 @@ use std::time::{Duration, Instant};
 /// How long a group without members and offsets stays visible, as with Kafka's default check
 /// interval.
 const VACANT_MAX: Duration = Duration::from_mins(10);
-/// How long a group must have been idle before a nearly full coordinator evicts it.
+/// The running time for which a group must have been idle before a nearly full coordinator evicts
+/// it.
 const EVICTION_IDLE_MIN: Duration = Duration::from_hours(7 * 24);
 /// The longest time between two checks.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_mins(1);
@@ -52,6 +54,7 @@ impl Retention {
         topics: &Topics,
         Moment { now, ms }: Moment,
         retention: Option<Duration>,
+        running_time: &RunningTime,
     ) -> Due {
         let mut due = Due { commands: Vec::new(), next: None };
         if groups.iter().len() == 0 {
@@ -69,7 +72,8 @@ impl Retention {
         let retention_ms = retention.map_or(i64::MAX, milliseconds);
         due.commands = groups.abandoned(ms, retention_ms);
         if due.commands.is_empty() {
-            due.commands = groups.evictions(ms.saturating_sub(milliseconds(EVICTION_IDLE_MIN)));
+            due.commands =
+                groups.evictions(running_time.before(milliseconds(EVICTION_IDLE_MIN), ms));
         }
         due.commands.extend(unused_starts(groups, topics, ms));
         let early_removal_ms = milliseconds(VACANT_MAX)..retention_ms;
@@ -192,7 +196,13 @@ mod tests {
         fn due(&mut self, at: Duration, retention: Option<Duration>) -> Vec<Command> {
             let at = Moment { now: self.start + at, ms: milliseconds(at) };
             self.retention
-                .due(&self.groups, &topics(1, &[("t", 1), ("u", 1)]), at, retention)
+                .due(
+                    &self.groups,
+                    &topics(1, &[("t", 1), ("u", 1)]),
+                    at,
+                    retention,
+                    &RunningTime::default(),
+                )
                 .commands
         }
 

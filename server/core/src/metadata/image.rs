@@ -33,6 +33,7 @@
 
 mod features;
 mod formats;
+mod holds;
 mod invariants;
 mod moves;
 #[path = "../history/image.rs"]
@@ -44,6 +45,8 @@ mod reserved_names;
 mod single_replicas;
 mod totals;
 
+pub(super) use holds::HOLD_VERSION;
+pub use holds::{HoldChange, MirrorHold};
 pub use moves::Move;
 pub use recovery::Recreation;
 pub use reserved_names::{NameRelease, Reservation};
@@ -66,6 +69,7 @@ use crate::error::{Error, ErrorKind};
 use crate::history::rules::REPLICA_GROWTH_LEVEL;
 use crate::history::rules::{LOST_SCHEMAS_LEVEL, REQUEST_KEYS_LEVEL, TIER_MANIFESTS_LEVEL};
 use crate::invariants::enforce;
+use holds::StoredHolds;
 use moves::Relocation;
 use protocol::partitioner::murmur2;
 use protocol::{PartitionId, TopicName};
@@ -179,6 +183,9 @@ pub struct Image {
     /// separately.
     #[serde(skip)]
     reserved_names: PersistentMap<TopicName, Reservation>,
+    /// The holds of mirrors, and the running time. [`Image::encode`] writes them separately.
+    #[serde(skip)]
+    holds: Arc<StoredHolds>,
     /// The owner of each Raft group, derived from `topics` and `coordinators`.
     #[serde(skip)]
     pub(super) groups: PersistentMap<GroupId, RaftGroupOwner>,
@@ -222,6 +229,7 @@ impl Default for Image {
             forks: Vec::new(),
             single_replica_topics: PersistentSet::default(),
             reserved_names: PersistentMap::default(),
+            holds: Arc::default(),
             groups: PersistentMap::default(),
             names: PersistentMap::default(),
             totals: Totals::default(),
@@ -480,6 +488,9 @@ impl Image {
         }
         if storage::codec::version_of(entry) == reserved_names::RELEASE_VERSION {
             return Ok(Ok(self.release_names(storage::codec::decode(entry)?)));
+        }
+        if storage::codec::version_of(entry) == HOLD_VERSION {
+            return Ok(self.change_holds(storage::codec::decode(entry)?));
         }
         let command = storage::codec::decode(entry)?;
         check(&command)?;
@@ -827,6 +838,7 @@ impl Image {
         }
         self.single_replica_topics.remove_mut(&id);
         self.unsubscribe_queues(id);
+        self.remove_holds(id);
         self.has_deleted_registry |=
             self.has_level(LOST_SCHEMAS_LEVEL) && name.as_str() == crate::registry::TOPIC;
         if self.has_level(TIER_MANIFESTS_LEVEL) {

@@ -6,7 +6,7 @@
 //! retention time would delete records, and an old ACL would restore a revoked right.
 
 use super::command::Command;
-use super::image::{CHOICE_VERSION, Image, SingleReplicaChoice};
+use super::image::{CHOICE_VERSION, HOLD_VERSION, Image, SingleReplicaChoice};
 use std::io;
 
 /// Applies an entry that follows a lost command, or returns a description of the dropped change.
@@ -16,6 +16,11 @@ pub fn apply_after_loss(image: &mut Image, entry: &[u8]) -> io::Result<Option<St
         image.apply_choice(SingleReplicaChoice { topics, command: None }).ok();
         let Some(command) = command else { return Ok(None) };
         return apply_after_loss(image, &storage::codec::encode(&command));
+    }
+    // A hold names its topic by id, so it needs no lost number.
+    if storage::codec::version_of(entry) == HOLD_VERSION {
+        image.apply_entry(entry, |_| Ok(()))?.ok();
+        return Ok(None);
     }
     // The ownership of the tier location is restored by `ottla recover tier`, and a coordinator
     // that was recreated shows as a missing log.

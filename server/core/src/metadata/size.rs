@@ -56,6 +56,7 @@ impl Image {
             + self.forks().len() * 8 * NUMBER_BYTES_MAX
             + self.single_replica_topics.size() * UUID_BYTES_MAX
             + self.reserved_bytes_max()
+            + self.holds_bytes_max()
             + self.totals.access_bytes
             + settings
             + self.origins().bytes_max()

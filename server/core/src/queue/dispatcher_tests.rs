@@ -10,7 +10,7 @@ use std::sync::Arc;
 pub(super) const WORKER: Holder = Holder::Receipt(0);
 pub(super) const ACK: &Disposition = &Disposition::Acknowledge;
 const RELEASE: &Disposition = &Disposition::Release { delay_ms: None };
-const REJECT: &Disposition = &Disposition::Reject { reason: None };
+pub(super) const REJECT: &Disposition = &Disposition::Reject { reason: None };
 const LOCK: i64 = 30_000;
 const ALL: &std::ops::Range<u64> = &(0..u64::MAX);
 
@@ -250,14 +250,34 @@ fn a_lock_from_a_leader_with_a_wrong_clock_lasts_at_most_the_longest_duration() 
     assert_eq!(queue.next_timer_ms(), Some(LOCK_MS.end().cast_signed()));
 }
 
-#[test]
-fn only_the_latest_runs_of_dead_records_are_remembered() {
-    let mut queue = queue(&[]);
-    let limit = u64::try_from(DEAD_RANGES_MAX).unwrap();
-    while let Some((offset, _)) = receive_as(&mut queue, 2 * limit + 2, WORKER) {
+/// Rejects every second record of a log that ends at `end`, for as long as the queue delivers.
+fn reject_every_second(queue: &mut Dispatcher, end: u64) {
+    while let Some((offset, _)) = receive_as(queue, end, WORKER) {
         queue.settle(offset, WORKER, if offset % 2 == 0 { REJECT } else { ACK });
+        queue.mark_dead(offset);
     }
+}
+
+#[test]
+fn only_the_latest_runs_of_dead_records_with_letters_are_remembered() {
+    let mut queue = queue(&[(names::DEAD_LETTER_TOPIC, "dead")]);
+    let limit = u64::try_from(DEAD_RANGES_MAX).unwrap();
+    reject_every_second(&mut queue, 2 * limit + 2);
     assert_eq!((queue.redrive(ALL), queue.start_offset()), (limit, 2));
+}
+
+#[test]
+fn a_queue_without_dead_letters_stops_instead_of_forgetting_a_job() {
+    let mut queue = queue(&[]);
+    let limit = u64::try_from(dispatcher::KEPT_RANGES_MAX).unwrap();
+    reject_every_second(&mut queue, 4 * limit);
+    let counts = queue.counts(4 * limit);
+    assert_eq!((counts.dead, counts.dead_total), (limit, limit));
+    assert!(queue.has_too_many_dead() && queue.is_at_limit() && counts.ready > 0);
+    assert!(!queue.lacks_room_to_split(&(0..1)));
+    assert_eq!(queue.discard(&(0..1)), 1);
+    assert!(queue.next(4 * limit).is_some());
+    assert_eq!(queue.redrive(ALL), limit - 1);
 }
 
 #[test]

@@ -10,12 +10,13 @@
 //! - A death belongs to a record that is dead.
 //! - The spans of the [schedule](super::schedule) do not overlap, and each counts at least one
 //!   record.
-//! - Those of the [jobs](super::jobs).
+//! - Those of the [jobs](super::jobs), and of the [parked](super::parked) ones.
 //!
 //! No constant decides how an update is applied. Only the leader enforces the limits of a queue, so
 //! replicas with different limits do not diverge.
 
 use super::jobs::{Jobs, JobsUpdate, Mark};
+use super::parked::{Parked, ParkedUpdate};
 use super::schedule::{ScheduleUpdate, StoredSchedule};
 use crate::invariants::{CheckResult, enforce, ensure, is_small};
 use crate::maps::CollectMap;
@@ -114,6 +115,8 @@ pub struct Progress {
     pub(super) extension: Extension,
     #[serde(skip)]
     pub(super) jobs: Jobs,
+    #[serde(skip)]
+    pub(super) parked: Parked,
 }
 
 /// The part of a queue's progress that requires feature level 4.
@@ -195,6 +198,20 @@ impl Progress {
         *copied_from = update.copied_from;
     }
 
+    /// Returns the first offset that the queue may still deliver or redrive from the log. A dead
+    /// record counts unless it `has_dead_letters`.
+    pub(super) fn first_needed(&self, schedule: &StoredSchedule, has_dead_letters: bool) -> u64 {
+        let is_in_log = |offset: &u64| !self.parked.has(*offset);
+        let failed = self.failed.iter();
+        let failed = failed.filter(|(_, state)| **state == Failed::Redriven || !has_dead_letters);
+        let firsts = [
+            self.unfinished.keys().copied().find(is_in_log),
+            failed.flat_map(|(offsets, _)| offsets.clone()).find(is_in_log),
+            schedule.first_span_from(self.parked.scheduled_below),
+        ];
+        firsts.into_iter().flatten().fold(self.next, u64::min)
+    }
+
     /// Returns the first violated invariant, if there is one.
     pub(super) fn check_invariants(&self) -> CheckResult {
         self.check_unread()?;
@@ -229,9 +246,11 @@ impl Progress {
     fn check_unread(&self) -> CheckResult {
         let last_unfinished = self.unfinished.keys().next_back().copied();
         let last_failed = self.failed.last_range_value().map(|(offsets, _)| offsets.end - 1);
-        if let Some(last) = last_unfinished.max(last_failed) {
+        let last_parked = self.parked.jobs.keys().next_back().copied();
+        if let Some(last) = last_unfinished.max(last_failed).max(last_parked) {
             ensure!(last < self.next, "the unread record {last} has a state");
         }
+        ensure!(self.parked.scheduled_below <= self.next, "unread records count as parked");
         Ok(())
     }
 
@@ -302,6 +321,14 @@ pub enum QueueCommand {
         extension: ExtensionUpdate,
         jobs: JobsUpdate,
     },
+    /// Requires feature level 9.
+    ParkedUpdate {
+        cursor: u64,
+        update: Update,
+        extension: ExtensionUpdate,
+        jobs: JobsUpdate,
+        parked: ParkedUpdate,
+    },
 }
 
 /// The progress of all queues of a partition.
@@ -318,7 +345,21 @@ pub(crate) type Extensions = BTreeMap<u64, Extension>;
 /// The jobs of the cursors that have any.
 pub(crate) type JobsByCursor = BTreeMap<u64, Jobs>;
 
+/// The parked jobs of the cursors that have any.
+pub(crate) type ParkedByCursor = BTreeMap<u64, Parked>;
+
 impl QueuesCheckpoint {
+    pub(crate) fn take_parked(&mut self) -> ParkedByCursor {
+        let all = self.cursors.iter_mut().map(|(id, it)| (*id, std::mem::take(&mut it.parked)));
+        all.filter(|(_, parked)| *parked != Parked::default()).collect_map()
+    }
+
+    pub(crate) fn set_parked(&mut self, all: ParkedByCursor) {
+        for (cursor, parked) in all {
+            self.cursors.entry(cursor).or_default().parked = parked;
+        }
+    }
+
     pub(crate) fn take_jobs(&mut self) -> JobsByCursor {
         let all = self.cursors.iter_mut().map(|(id, it)| (*id, std::mem::take(&mut it.jobs)));
         all.filter(|(_, jobs)| *jobs != Jobs::default()).collect_map()
@@ -372,6 +413,14 @@ impl PartitionQueues {
                 progress.jobs.apply(jobs);
                 enforce(|| in_cursor(cursor, progress.check_after_apply(&update)));
             }
+            QueueCommand::ParkedUpdate { cursor, update, extension, jobs, parked } => {
+                let progress = state.cursors.entry(cursor).or_default();
+                progress.apply(&update);
+                progress.apply_extension(extension);
+                progress.jobs.apply(jobs);
+                progress.parked.apply(parked);
+                enforce(|| in_cursor(cursor, progress.check_after_apply(&update)));
+            }
             QueueCommand::Retain { revision, cursors } => {
                 state.revision = state.revision.max(revision);
                 state.cursors.retain(|id, _| *id > revision || cursors.contains(id));
@@ -387,19 +436,12 @@ impl PartitionQueues {
         (revision >= state.revision).then(|| stored.unwrap_or_else(|| Progress::starting_at(start)))
     }
 
-    /// Returns the first offset that a cursor may still deliver or redrive. A dead record counts
-    /// unless it `has_dead_letters`. A cursor without progress is at `start`.
+    /// Returns the first offset that a cursor needs from the log. A dead record counts unless it
+    /// `has_dead_letters`. A cursor without progress is at `start`.
     pub fn first_needed(&self, cursor: u64, start: u64, has_dead_letters: bool) -> u64 {
         let state = self.applied.lock();
-        let Some(progress) = state.cursors.get(&cursor) else { return start };
-        let mut failed = progress.failed.iter();
-        let failed = failed.find(|(_, state)| **state == Failed::Redriven || !has_dead_letters);
-        let firsts = [
-            progress.unfinished.keys().next().copied(),
-            failed.map(|(offsets, _)| offsets.start),
-            progress.extension.schedule.first_span(),
-        ];
-        firsts.into_iter().flatten().fold(progress.next, u64::min)
+        let progress = state.cursors.get(&cursor);
+        progress.map_or(start, |it| it.first_needed(&it.extension.schedule, has_dead_letters))
     }
 
     /// Returns the first offset that one of the cursors has not read.
@@ -420,7 +462,8 @@ impl PartitionQueues {
     /// Returns the estimated memory use, and its limit.
     pub fn memory(&self) -> (usize, usize) {
         let cursors = &self.applied.lock().cursors;
-        let used = cursors.values().map(Progress::entry_count).sum::<usize>() * ENTRY_MEMORY_BYTES;
+        let bytes = |it: &Progress| it.entry_count() * ENTRY_MEMORY_BYTES + it.parked.bytes();
+        let used = cursors.values().map(bytes).sum::<usize>();
         let limit =
             if cursors.is_empty() { 0 } else { STATE_BYTES_MAX / ENTRY_BYTES * ENTRY_MEMORY_BYTES };
         (used, limit.max(used))
@@ -430,6 +473,9 @@ impl PartitionQueues {
         let mut checkpoint = self.applied.lock().clone();
         if planted!(UnfinishedNotCheckpointed) {
             checkpoint.cursors.values_mut().for_each(|progress| progress.unfinished.clear());
+        }
+        if planted!(ParkedNotCheckpointed) {
+            checkpoint.take_parked();
         }
         checkpoint
     }

@@ -77,9 +77,10 @@ pub(super) struct ScheduleUpdate {
 }
 
 impl StoredSchedule {
-    /// Returns an offset below which no record is pending.
-    pub(super) fn first_span(&self) -> Option<u64> {
-        self.spans.keys().next().copied()
+    /// Returns the first offset at or after `from` that may be pending.
+    pub(super) fn first_span_from(&self, from: u64) -> Option<u64> {
+        let span = self.spans.values().find(|span| span.offsets.end > from)?;
+        Some(span.offsets.start.max(from))
     }
 
     pub(super) fn apply(&mut self, update: ScheduleUpdate) {
@@ -348,6 +349,24 @@ impl Schedule {
             self.put(span, cache);
         }
         removed
+    }
+
+    /// Asks for a recount of the spans that overlap trimmed offsets, and returns whether there are
+    /// any. Unlike [`Self::trim`], it keeps the records that the read still finds.
+    pub(super) fn recount(&mut self, trimmed: &Range<u64>, is_loss: bool) -> bool {
+        if trimmed.is_empty() {
+            return false;
+        }
+        let spans = self.stored.spans.range(..trimmed.end);
+        let overlapping = spans.filter(|(_, span)| span.offsets.end > trimmed.start);
+        let starts: Vec<u64> = overlapping.map(|(start, _)| *start).collect();
+        let cause = if is_loss { Recount::Expired } else { Recount::Absent };
+        for start in &starts {
+            let (mut span, _) = self.take(*start);
+            span.recount = span.recount.max(Some(cause));
+            self.put(span, VecDeque::new());
+        }
+        !starts.is_empty()
     }
 
     /// Asks for a recount of the spans that start below `end`, because compaction may have removed

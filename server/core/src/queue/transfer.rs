@@ -2,6 +2,7 @@
 //! store it, so later releases must keep reading each version.
 
 use super::jobs::{Jobs, word_start};
+use super::parked::Parked;
 use super::progress::{CopySource, Extension, Progress, STATE_BYTES_MAX, Status};
 use super::settings::QueueSettings;
 use crate::error::{Error, ErrorKind};
@@ -11,6 +12,8 @@ use storage::codec::{decode, encode_versioned, version_of};
 const VERSION: u8 = 1;
 /// The version of a progress that has [`Jobs`]. Any other keeps the one that release 0.4.0 reads.
 const JOBS_VERSION: u8 = 2;
+/// The version of a progress that has parked jobs.
+const PARKED_VERSION: u8 = 3;
 /// The maximum size of an encoded progress.
 pub const TRANSFER_BYTES_MAX: usize = STATE_BYTES_MAX;
 /// The maximum length of a cause of death, which is a reason with a short prefix.
@@ -20,7 +23,9 @@ const NUMBER_MAX: u64 = 1 << 60;
 
 impl Progress {
     pub fn export(&self) -> Vec<u8> {
-        if self.has_jobs() {
+        if self.has_parked() {
+            encode_versioned(PARKED_VERSION, &(self, &self.extension, &self.jobs, &self.parked))
+        } else if self.has_jobs() {
             encode_versioned(JOBS_VERSION, &(self, &self.extension, &self.jobs))
         } else {
             encode_versioned(VERSION, &(self, &self.extension))
@@ -30,6 +35,11 @@ impl Progress {
     /// Returns whether the progress has a part that requires feature level 6.
     pub fn has_jobs(&self) -> bool {
         self.jobs != Jobs::default()
+    }
+
+    /// Returns whether the progress has parked jobs, which require feature level 9.
+    pub fn has_parked(&self) -> bool {
+        !self.parked.jobs.is_empty()
     }
 
     /// Returns whether it may have finished or cancelled a record at or after `offset`.
@@ -42,13 +52,18 @@ impl Progress {
         let invalid = |reason: &dyn std::fmt::Display| {
             Error::new(ErrorKind::InvalidRequest, format!("not the progress of a queue: {reason}"))
         };
-        let decoded: std::io::Result<(Self, Extension, Jobs)> = match version_of(bytes) {
-            VERSION => decode(bytes).map(|(base, extension)| (base, extension, Jobs::default())),
-            JOBS_VERSION => decode(bytes),
+        let with_jobs = |(base, extension, jobs)| (base, extension, jobs, Parked::default());
+        let decoded: std::io::Result<(Self, Extension, Jobs, Parked)> = match version_of(bytes) {
+            VERSION => decode(bytes).map(|(base, it)| with_jobs((base, it, Jobs::default()))),
+            JOBS_VERSION => decode(bytes).map(with_jobs),
+            PARKED_VERSION => decode(bytes),
             _ => return Err(invalid(&"its format is unknown to this version")),
         };
-        let (progress, extension, jobs) = decoded.map_err(|error| invalid(&error))?;
-        let progress = Self { extension, jobs, ..progress };
+        let (progress, extension, jobs, parked) = decoded.map_err(|error| invalid(&error))?;
+        if !parked.jobs.iter().all(|(offset, job)| job.is_record_at(*offset)) {
+            return Err(invalid(&"a parked job is damaged"));
+        }
+        let progress = Self { extension, jobs, parked, ..progress };
         let totals = progress.totals;
         let is_in_range = [progress.next, totals.acknowledged, totals.dead, totals.expired]
             .iter()
@@ -77,6 +92,7 @@ impl Progress {
         self.set_failed(end..u64::MAX, None);
         self.extension.deaths.split_off(&end);
         self.extension.schedule.truncate(end);
+        self.parked.truncate(end);
         for record in self.unfinished.values_mut() {
             match record.status {
                 Status::Waiting | Status::Delayed { .. } => continue,

@@ -12,14 +12,33 @@
 //!
 //! Compaction does not wait for groups, because a group still gets the latest value of each key. A
 //! queue needs every record, because each one is a job.
+//!
+//! The hold of a group or a mirror expires by the [`RunningTime`] of the cluster. That of a queue
+//! never does, but a queue parks the jobs that wait long.
 
+mod running_time;
 #[cfg(test)]
 mod tests;
+
+pub use running_time::{Beat, RunningTime};
 
 use crate::compaction::{Compact, CompactionLag, CompactionPolicy, Compactions};
 use crate::metadata::Settings;
 use crate::retention::{Extent, Retention};
 use storage::{Offset, planted};
+
+pub const DAY_MS: i64 = 86_400_000;
+/// The running time for which an idle group or mirror keeps its holds. It also decides when the
+/// metadata forgets them, so changing it needs a feature level.
+pub const IDLE_MS_MAX: i64 = 30 * DAY_MS;
+/// The same time for a partition that has a replica on a low disk.
+pub const LOW_DISK_IDLE_MS_MAX: i64 = 7 * DAY_MS;
+/// The time for which a copy keeps the records of its source once it has other writers, so that
+/// the consumers can move over.
+pub const PROMOTED_IDLE_MS_MAX: i64 = DAY_MS;
+/// How long before their records expire jobs are parked. A backup or a mirror reads the progress of
+/// a queue before the records, and must find each job in one of them.
+pub const PARK_AHEAD_MS: i64 = DAY_MS;
 
 /// The first offsets that the readers of a partition need. `None` means that they need nothing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -140,6 +159,16 @@ impl Rules {
         let decided = decided.clone().expiring_below(expirable_below);
         let log = Extent { high_watermark, ..log };
         self.compaction?.due_with_lag(log, &decided, self.lag, overdue, now_ms)
+    }
+
+    /// Returns the append time up to which the explicit limits remove parked jobs. A size limit
+    /// does not, because it counts only the log.
+    pub fn parked_expire_by(&self, now_ms: i64) -> i64 {
+        // A parked value would outlive the deadline by which a later record must replace it.
+        if self.compaction.is_some() && self.lag.max_ms.is_some() {
+            return i64::MAX;
+        }
+        self.chosen.ms.map_or(i64::MIN, |limit| now_ms.saturating_sub_unsigned(limit))
     }
 
     /// Returns the readers that the expiry of tombstones waits for.

@@ -60,6 +60,21 @@ fn only_a_chosen_retention_removes_records_that_a_reader_needs() {
 }
 
 #[test]
+fn only_a_chosen_time_removes_parked_jobs() {
+    for (settings, expected) in [
+        ("", i64::MIN),
+        (COMPACT, i64::MIN),
+        ("retention.bytes=1", i64::MIN),
+        ("max.compaction.lag.ms=1", i64::MIN),
+        ("retention.ms=5", NOW_MS - 5),
+        ("cleanup.policy=compact retention.ms=5", i64::MIN),
+        ("cleanup.policy=compact max.compaction.lag.ms=1", i64::MAX),
+    ] {
+        assert_eq!(rules(settings).parked_expire_by(NOW_MS), expected, "{settings}");
+    }
+}
+
+#[test]
 fn an_untrusted_clock_removes_nothing_by_age() {
     let rules = rules("retention.ms=1 retention.bytes=300").without_age_limit();
     assert_eq!(rules.log_start(extent(&segments()), Needed::default(), NOW_MS).get(), 10);

@@ -9,10 +9,11 @@ use crate::state::HttpState;
 use crate::tier_health;
 use axum::Json;
 use axum::extract::State;
-use futures::future::{join, join5};
-use protocol::api::{BrokerView, ClusterView, HealthReport};
+use futures::future::{join3, join5};
+use protocol::api::{BrokerView, ClusterView, HealthProblemKind, HealthReport};
 use serde::{Deserialize, Serialize};
 use server_admin::BLOCKING_AGE_MS;
+use server_broker::queues::DeadJobs;
 use server_core::error::Error;
 use server_core::security::tls::BrokerCertificates;
 use server_core::security::{Operation, ResourceKind};
@@ -95,18 +96,30 @@ pub(super) async fn health(
 ) -> Json<HealthReport> {
     let health = state.broker.health().health_report(query.blocking_age_ms());
     let tiers = state.broker.tiering().cluster_status();
+    let queues = state.broker.queues();
     let schedules =
-        join(state.broker.queues().schedule_warnings(), state.broker.holds().held_topics());
+        join3(queues.schedule_warnings(), state.broker.holds().held_topics(), queues.dead_jobs());
     let shows_values = principal.may_cluster(Operation::DescribeConfigs);
     let settings = state.broker.health().setting_warnings(shows_values);
-    let (mut health, tiers, limits, (schedules, held), settings) =
+    let (mut health, tiers, limits, (schedules, held, dead), settings) =
         join5(health, tiers, state.broker.limit_warnings(), schedules, settings).await;
     let is_visible = |topic: &str| principal.sees(ResourceKind::Topic, topic);
     health.warnings.extend(state.broker.replicas().disks().disk_warnings(is_visible));
     health.warnings.extend(limits.into_iter().chain(schedules).chain(settings));
-    health
-        .warnings
-        .extend(held.iter().filter_map(|it| it.warning(|kind, name| principal.sees(kind, name))));
+    let sees = |kind, name: &str| principal.sees(kind, name);
+    health.warnings.extend(held.iter().filter_map(|it| it.warning(&sees)));
+    for (name, DeadJobs { count, stop_queue }) in dead {
+        let is_visible = sees(ResourceKind::Group, &name);
+        let queue = if is_visible { format!("queue {name}") } else { "a queue".to_owned() };
+        let jobs = if count == 1 { "1 dead job".to_owned() } else { format!("{count} dead jobs") };
+        let remedy = "use `ottla queue redrive` or `ottla queue discard`";
+        if stop_queue {
+            let message = format!("{queue} takes no more jobs, because it has {jobs}; {remedy}");
+            health.add_problem(HealthProblemKind::DeadJobs, message);
+        } else if is_visible {
+            health.warnings.push(format!("{queue} has {jobs}; {remedy}"));
+        }
+    }
     tier_health::add_problems(&mut health, &tiers);
     Json(health)
 }

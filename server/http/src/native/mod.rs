@@ -35,6 +35,7 @@ mod raw_record;
 mod record_consumers;
 mod recovery;
 mod redirect;
+mod retention;
 mod search;
 mod stream_retry;
 mod tail;
@@ -89,6 +90,9 @@ pub(super) fn routes() -> Routes {
         .merge(routes!(config::show, config::alter))
         .merge(routes!(counts::counts))
         .merge(routes!(trim::trim))
+        .merge(routes!(retention::describe))
+        .merge(routes!(retention::renew))
+        .merge(routes!(retention::release))
         .merge(routes!(tiering::status))
         .merge(routes!(tiering::discard))
         .merge(routes!(tiering::take_over))

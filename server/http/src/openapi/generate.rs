@@ -17,7 +17,7 @@ use utoipa::openapi::{
 use utoipa_axum::router::OpenApiRouter;
 
 /// The routes that are useful without a body, which counts as an empty object.
-const OPTIONAL_BODIES: [&str; 8] = [
+const OPTIONAL_BODIES: [&str; 9] = [
     "POST /consumers/{group}",
     "POST /consumers/{group}/instances/{instance}/offsets",
     "PUT /v1/topics/{topic}",
@@ -26,6 +26,7 @@ const OPTIONAL_BODIES: [&str; 8] = [
     "POST /v1/groups/{group}/members/{member}/offsets",
     "POST /v1/queues/{queue}/receive",
     "POST /v1/queues/{queue}/redrive",
+    "POST /v1/queues/{queue}/discard",
 ];
 
 #[derive(utoipa::OpenApi)]

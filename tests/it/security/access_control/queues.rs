@@ -36,6 +36,7 @@ async fn a_queue_reaches_only_the_topics_that_the_caller_may_use() {
         ("POST /v1/queues/q/receive", json!({})),
         ("POST /v1/queues/q/ack", json!({"receipts": []})),
         ("POST /v1/queues/q/redrive", json!({})),
+        ("POST /v1/queues/q/discard", json!({})),
         ("POST /v1/queues/q/reset", json!({"to": "latest"})),
         ("POST /v1/queues/q/scheduled/cancel", json!({"key": "k"})),
         ("POST /v1/queues/q/scheduled/run", json!({"key": "k"})),

@@ -61,6 +61,8 @@ pub enum QueueCommand {
     Dead(dead::DeadArgs),
     /// Deliver dead records again
     Redrive(redrive::RedriveArgs),
+    /// Forget dead records, so that they cannot be redriven
+    Discard(redrive::DiscardArgs),
     /// Restart a queue at another position; a dry run unless --execute is given
     Reset(reset::ResetArgs),
 }
@@ -88,6 +90,7 @@ pub async fn run(
         QueueCommand::Run(args) => scheduled::run_now(args, client, output).await,
         QueueCommand::Dead(args) => dead::run(args, client, output).await,
         QueueCommand::Redrive(args) => redrive::run(args, client, output).await,
+        QueueCommand::Discard(args) => redrive::discard(args, client, output).await,
         QueueCommand::Reset(args) => reset::run(args, client, output).await,
     };
     match result {

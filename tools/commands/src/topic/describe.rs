@@ -1,5 +1,6 @@
 //! `ottla topic describe`.
 
+use super::retention;
 use super::tiering::TopicTiering;
 use crate::held_back;
 use cli::exit::Exit;
@@ -8,7 +9,7 @@ use cli::output::Output;
 use cli::size::{Count, Size, pluralize};
 use cli::table::Table;
 use client::Client;
-use protocol::api::{PartitionView, TopicView};
+use protocol::api::{PartitionView, TopicRetention, TopicView};
 use protocol::{ErrorKind, TopicName};
 use serde::Serialize;
 use server_core::tier::PartitionTierStatus;
@@ -27,6 +28,8 @@ struct Description<'a> {
     topic: &'a TopicView,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     tiering: &'a [PartitionTierStatus],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retention: Option<&'a TopicRetention>,
 }
 
 /// Prints the summary, partitions and settings of a topic.
@@ -45,8 +48,10 @@ pub(super) async fn run(
     };
     let records: Vec<Option<u64>> = topic.partitions.iter().map(records_of).collect();
     let tiering = TopicTiering::read(client, &topic).await;
-    let description = Description { topic: &topic, tiering: &tiering.partitions };
-    output.result(&description, |_| format_topic(&topic, &records, &tiering))?;
+    let retention = retention::read(client, &args.name).await;
+    let retention = retention.as_ref();
+    let description = Description { topic: &topic, tiering: &tiering.partitions, retention };
+    output.result(&description, |_| format_topic(&topic, &records, &tiering, retention))?;
     output.flush()?;
     for warning in &tiering.warnings {
         output.warn(warning);
@@ -56,13 +61,24 @@ pub(super) async fn run(
 }
 
 /// Formats a topic whose partitions have the given numbers of records.
-fn format_topic(topic: &TopicView, records: &[Option<u64>], tiering: &TopicTiering) -> String {
+fn format_topic(
+    topic: &TopicView,
+    records: &[Option<u64>],
+    tiering: &TopicTiering,
+    retention: Option<&TopicRetention>,
+) -> String {
     let size: u64 = topic.partitions.iter().filter_map(|partition| partition.size_bytes).sum();
     let size = match tiering.remote_size() {
         Some(remote) => format!("{} local, {remote} remote", Size(size)),
         None => Size(size).to_string(),
     };
-    let tables = [Some(partitions_table(topic)), tiering.table(), Some(settings_table(topic))];
+    let tables = [
+        Some(partitions_table(topic)),
+        tiering.table(),
+        retention.and_then(retention::removals_table),
+        retention.and_then(retention::mirrors_table),
+        Some(settings_table(topic)),
+    ];
     let unknown = records.iter().filter(|records| records.is_none()).count();
     let records = Count(records.iter().flatten().sum()).to_string();
     let has_leader = topic.partitions.iter().any(|partition| partition.leader.is_some());

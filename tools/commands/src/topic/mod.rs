@@ -9,6 +9,7 @@ mod describe;
 mod discard;
 mod leaders;
 mod list;
+mod retention;
 mod setting;
 mod tiering;
 mod trim;
@@ -32,7 +33,7 @@ pub enum TopicCommand {
     /// List all topics
     #[command(visible_alias = "ls")]
     List,
-    /// Show a topic's partitions, replicas, offsets and settings
+    /// Show a topic's partitions, replicas, offsets, next removals and settings
     #[command(alias = "info")]
     Describe(describe::DescribeArgs),
     /// Set or reset settings of a topic
@@ -46,6 +47,8 @@ pub enum TopicCommand {
     /// Remove the records of a partition before an offset
     #[command(alias = "trim-prefix")]
     Trim(trim::TrimArgs),
+    /// Delete the hold of a mirror that will not run again
+    Release(retention::ReleaseArgs),
     /// Give up records of which no intact copy is left, so that readers skip them
     Discard(discard::DiscardArgs),
 }
@@ -65,6 +68,7 @@ pub async fn run(
         TopicCommand::Delete(args) => delete::run(args, client, output).await,
         TopicCommand::AddPartitions(args) => add_partitions::run(args, client, output).await,
         TopicCommand::Trim(args) => trim::run(args, client, output).await,
+        TopicCommand::Release(args) => retention::release(args, client, output).await,
         TopicCommand::Discard(args) => discard::run(args, client, output).await,
     }
 }

@@ -9,6 +9,7 @@ use super::backlog::follow_backlogs;
 use super::display::show_progress;
 use super::engine::{Mirror, TargetView};
 use super::hidden::Hidden;
+use super::holds;
 use super::losses::Account;
 use super::offsets::OffsetFollower;
 use super::queues::QueueFollower;
@@ -76,6 +77,7 @@ pub(super) async fn run(mirror: &Mirror<'_>) -> Result<(), Error> {
         never = follow_offsets(mirror) => match never {},
         never = Box::pin(follow_queues(mirror)) => match never {},
         never = Box::pin(follow_backlogs(mirror)) => match never {},
+        never = Box::pin(holds::keep_renewing(mirror)) => match never {},
         never = follow_target(mirror) => match never {},
         never = show_progress(mirror, "mirroring") => match never {},
         never = discover_brokers(mirror) => match never {},

@@ -17,6 +17,7 @@
 //!   offsets   when group offsets are safe to copy
 //!   sync      commits them, and copies users, ACLs and quotas
 //!   queues    the settings, topics and start offsets of queues
+//!   holds     keeps retention from removing what the mirror needs
 //!   progress  the lag of each topic
 //!   display   the progress line
 //!   status    the state of the copies, as the target reports it
@@ -38,6 +39,7 @@ mod engine;
 mod failures;
 mod follow;
 mod hidden;
+mod holds;
 mod losses;
 mod markers;
 mod offsets;

@@ -5,6 +5,7 @@ use super::diverged;
 use super::engine::Mirror;
 use super::failures::combine_failures;
 use super::hidden::Hidden;
+use super::holds;
 use super::offsets::{cuts, describe_waiting, start_offsets};
 use super::progress::Totals;
 use super::queues::copy_queues;
@@ -60,6 +61,7 @@ pub(super) async fn catch_up(mirror: &Mirror<'_>) -> Result<Totals, Error> {
     failures.extend(Box::pin(report_diverged(mirror, &topics)).await.err());
     failures.extend(Box::pin(copy_queues(mirror)).await.unwrap_or_else(|failure| vec![failure]));
     failures.extend(mirror.check_hidden(hidden).err());
+    Box::pin(holds::renew(mirror)).await;
     mirror.progress().offsets_synced = start;
     combine_failures(failures)?;
     Ok(mirror.progress().totals())

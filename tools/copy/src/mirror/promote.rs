@@ -5,6 +5,7 @@ use super::cutover::{Cutover, POLL_INTERVAL, QUIET_PERIOD};
 use super::diverged::{self, LaterOffsets, later_offsets_failure};
 use super::engine::{Mode, Options};
 use super::hidden::Hidden;
+use super::holds;
 use super::losses::Account;
 use super::promotion_guards as guards;
 use super::queues::queues_on;
@@ -324,6 +325,19 @@ impl<'a> Promotion<'a> {
             let names: Result<Vec<TopicName>, _> =
                 views.iter().map(|view| parse_topic_name(&view.topic)).collect();
             client.promote(&names?).await?;
+            if let Some(source) = source.and_then(Source::ottla) {
+                for view in &views {
+                    // The promotion stands in any case, and the hold expires by itself.
+                    if let Err(error) =
+                        holds::release(source, target.cluster_id(), &view.topic).await
+                    {
+                        reporter.warn(&format!(
+                            "the source still holds records for this mirror: {error}"
+                        ));
+                        break;
+                    }
+                }
+            }
         }
         Ok(PromotionSummary { dry_run: options.dry_run, topics: views })
     }

@@ -4,7 +4,7 @@
 //! later format is written only if the image has the state that it adds. Replicas compare the
 //! hashes of their checkpoints, so this choice can change only with a feature level.
 
-use super::{Image, PersistentMap, PersistentSet, Reservation, old_formats};
+use super::{Image, PersistentMap, PersistentSet, Reservation, StoredHolds, old_formats};
 use crate::metadata::apply_limits::REPAIRED_BOUND_MAX;
 use crate::metadata::fork::Fork;
 use crate::metadata::origin::Origins;
@@ -93,6 +93,7 @@ enum Section {
     Forks(Vec<Fork>),
     SingleReplicaTopics(PersistentSet<Uuid>),
     ReservedNames(PersistentMap<TopicName, Reservation>),
+    Holds(Arc<StoredHolds>),
 }
 
 impl From<ImageFormatV12<'_>> for Image {
@@ -105,6 +106,7 @@ impl From<ImageFormatV12<'_>> for Image {
                 Section::Forks(forks) => image.forks = forks,
                 Section::SingleReplicaTopics(topics) => image.single_replica_topics = topics,
                 Section::ReservedNames(names) => image.reserved_names = names,
+                Section::Holds(holds) => image.holds = holds,
             }
         }
         image
@@ -139,6 +141,9 @@ pub(super) fn encode_image(image: &Image) -> Vec<u8> {
     }
     if !image.reserved_names.is_empty() {
         sections.push(Section::ReservedNames(image.reserved_names.clone()));
+    }
+    if *image.holds != StoredHolds::default() {
+        sections.push(Section::Holds(Arc::clone(&image.holds)));
     }
     if !sections.is_empty() {
         let eleventh = ImageFormatV11 { tenth, tier_location };

@@ -20,6 +20,7 @@ impl Image {
         self.check_references()?;
         self.check_forks()?;
         self.check_reservations()?;
+        self.check_holds()?;
         let mut deleted = self.tier_location.deleted_topics().iter();
         ensure!(!deleted.any(|id| self.names.contains_key(id)), "a topic exists and is deleted");
         for (id, homes) in &self.key_homes {

@@ -10,7 +10,7 @@ use crate::partition::copied::CopiedTransactions;
 use crate::partition::losses::AcceptedLosses;
 use crate::partition::transactions::TransactionsCheckpoint;
 use crate::producers::{ProducerCheckpoint, Stamp};
-use crate::queue::{Extensions, JobsByCursor, QueuesCheckpoint};
+use crate::queue::{Extensions, JobsByCursor, ParkedByCursor, QueuesCheckpoint};
 use crate::tier::{Tier, TierExtension};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -79,6 +79,8 @@ enum Section {
         runs: Runs,
         archived: (usize, usize),
     },
+    /// Requires feature level 9.
+    ParkedJobs(ParkedByCursor),
 }
 
 impl Checkpoint {
@@ -102,6 +104,10 @@ impl Checkpoint {
         }
         if runs != Runs::default() || producers.archived != (0, 0) {
             sections.push(Section::Archive { runs, archived: producers.archived });
+        }
+        let parked = queues.take_parked();
+        if !parked.is_empty() {
+            sections.push(Section::ParkedJobs(parked));
         }
         let queue_extensions = queues.take_extensions();
         let queue_jobs = queues.take_jobs();
@@ -171,6 +177,7 @@ impl Checkpoint {
             match section {
                 Section::KeyStamps(stamps) => producers.stamps = stamps,
                 Section::Losses(stored) => losses = stored,
+                Section::ParkedJobs(parked) => queues.set_parked(parked),
                 Section::Archive { runs: stored, archived } => {
                     (runs, producers.archived) = (stored, archived);
                 }

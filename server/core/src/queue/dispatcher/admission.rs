@@ -86,7 +86,7 @@ impl Dispatcher {
             let alone = deliveries > 0 && deliveries >= self.settings.deliveries_max - 1;
             return Some(Next::Deliver { offset, alone });
         }
-        let due = self.due_offset().filter(|_| self.room() > 0);
+        let due = self.due_offset().filter(|_| self.room() > 0 && !self.has_too_many_dead());
         let unread = self.next_unread(end);
         let candidates = if is_ordered {
             // `next_unread` returns `None` if a due record must be delivered first.
@@ -133,8 +133,10 @@ impl Dispatcher {
     /// Returns the first unread offset, if it can be admitted now.
     pub fn next_unread(&self, end: u64) -> Option<u64> {
         let next = self.progress.next;
-        let is_blocked =
-            self.uncounted().is_some() || self.held_until_ms().is_some() || self.waits_for_due();
+        let is_blocked = self.uncounted().is_some()
+            || self.held_until_ms().is_some()
+            || self.waits_for_due()
+            || self.has_too_many_dead();
         (next < end && self.room() > 0 && !is_blocked).then_some(next)
     }
 
@@ -150,7 +152,7 @@ impl Dispatcher {
 
     /// Returns whether a limit holds unread records back.
     pub fn is_at_limit(&self) -> bool {
-        self.locked >= self.settings.locks_max || self.room() == 0
+        self.locked >= self.settings.locks_max || self.room() == 0 || self.has_too_many_dead()
     }
 
     /// Returns the time until the next record that is not unfinished yet becomes due.
@@ -248,22 +250,40 @@ impl Dispatcher {
         }
     }
 
-    /// Drops the records below the log start offset, and counts the unprocessed ones as expired if
-    /// `is_loss`. A locked record stays, because its worker may still finish it, and a dying one
-    /// gets its dead letter. Unread offsets are left for [`Self::count_expired`].
+    /// Drops the records below the log start offset that are not parked, and counts the unprocessed
+    /// ones as expired if `is_loss`. A locked record stays, because its worker may still finish it,
+    /// and a dying one gets its dead letter. Unread offsets are left for [`Self::count_expired`].
     pub fn trim(&mut self, log_start: u64, is_loss: bool) {
-        let below = self.progress.unfinished.range(..log_start);
-        let is_idle =
-            |record: &Unfinished| matches!(record.status, Status::Waiting | Status::Delayed { .. });
-        let removed: Vec<u64> =
-            below.filter(|(_, record)| is_idle(record)).map(|(offset, _)| *offset).collect();
-        let mut lost = count(removed.len()) + self.schedule.trim(log_start, is_loss);
+        // Every update comes here, and must not visit the parked jobs again.
+        if self.swept_to == Some(log_start) {
+            return;
+        }
+        let has_parked = !self.progress.parked.jobs.is_empty();
+        let mut removed = Vec::new();
+        let mut has_busy = false;
+        for (offset, record) in self.progress.unfinished.range(..log_start) {
+            match record.status {
+                _ if self.is_parked(*offset) => {}
+                Status::Waiting | Status::Delayed { .. } => removed.push(*offset),
+                Status::Locked { .. } | Status::Dying { .. } => has_busy = true,
+            }
+        }
+        let mut lost = count(removed.len());
         for offset in removed {
             self.set(offset, None);
         }
+        if has_parked {
+            self.recount_unparked(log_start, is_loss);
+        } else {
+            lost += self.schedule.trim(log_start, is_loss);
+        }
         if self.progress.failed.first_range_value().is_some_and(|(run, _)| run.start < log_start) {
-            lost += total(&self.failed_in(&(0..log_start), Failed::Redriven));
-            self.set_failed(0..log_start, None);
+            for offsets in self.unparked_below(log_start) {
+                if self.has_dead(&offsets) {
+                    lost += total(&self.failed_in(&offsets, Failed::Redriven));
+                    self.set_failed(offsets, None);
+                }
+            }
         }
         if self.first_unread() < log_start {
             self.unread = None;
@@ -276,6 +296,8 @@ impl Dispatcher {
         }
         self.trim_marks(log_start);
         self.progress.totals.expired += if is_loss { lost } else { 0 };
+        let is_settled = has_parked && !has_busy && self.progress.next >= log_start;
+        self.swept_to = is_settled.then_some(log_start);
     }
 
     /// Records that compaction may have removed scheduled records below `end`.

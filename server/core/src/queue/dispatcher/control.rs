@@ -5,7 +5,7 @@
 
 use super::Dispatcher;
 use crate::queue::jobs::{Mark, WORD_OFFSETS, word_start};
-use crate::queue::progress::Status;
+use crate::queue::progress::{Progress, Status};
 use crate::queue::schedule::Slot;
 use protocol::api::JobStatus;
 use std::ops::Range;
@@ -74,13 +74,17 @@ impl Dispatcher {
         self.schedule.next_due_ms()
     }
 
-    /// Drops the marks of trimmed records. Those of unread ones are needed to count the expired.
+    /// Drops the marks of trimmed records. Those of unread ones are needed to count the expired,
+    /// and those of parked ones keep a read of their span from finding them pending again.
     pub(super) fn trim_marks(&mut self, log_start: u64) {
-        let end = log_start.min(self.progress.next);
-        let words = &mut self.progress.jobs.marks.0;
-        while let Some(word) = words.first_entry().filter(|it| it.key() + WORD_OFFSETS <= end) {
-            self.changes.words.insert(word.remove_entry().0);
-        }
+        let Some(last) = log_start.min(self.progress.next).checked_sub(WORD_OFFSETS) else {
+            return;
+        };
+        let Progress { jobs, parked, .. } = &mut self.progress;
+        let trimmed = jobs.marks.0.extract_if(..=last, |start, _| {
+            parked.jobs.range(*start..*start + WORD_OFFSETS).next().is_none()
+        });
+        self.changes.words.extend(trimmed.map(|(start, _)| start));
     }
 
     /// Returns the status of a record that has no mark and is not waiting.

@@ -1,12 +1,16 @@
 //! Dying and dead records, and redrives.
 
 use super::{Dispatcher, total};
-use crate::queue::progress::{Death, Failed, Status, Unfinished};
+use crate::queue::progress::{Death, Failed, STATE_BYTES_MAX, Status, Unfinished};
 use std::ops::Range;
 
-/// The maximum number of runs of dead records that a partition remembers for a redrive. The oldest
-/// are forgotten.
+/// The maximum number of runs of dead records that a partition remembers for a redrive, if their
+/// dead letters have copies of them. The oldest are forgotten.
 pub const DEAD_RANGES_MAX: usize = 8192;
+/// The number of runs at which a queue without such copies takes no more jobs from a partition.
+pub(in crate::queue) const KEPT_RANGES_MAX: usize = 50_000;
+/// The size of all queue state in a partition at which it does so sooner.
+const KEPT_BYTES_MAX: usize = STATE_BYTES_MAX + STATE_BYTES_MAX / 8;
 /// The number of runs that a queue may add even if its partition's state is at its limit.
 const DEAD_RANGES_MIN: usize = 64;
 /// The maximum number of dying records that keep their reason, and of dead ones whose cause is
@@ -66,6 +70,41 @@ impl Dispatcher {
         total(&dead)
     }
 
+    /// Forgets the dead records among `offsets`, and returns their number.
+    pub fn discard(&mut self, offsets: &Range<u64>) -> u64 {
+        let dead = self.failed_in(offsets, Failed::Dead);
+        for run in &dead {
+            self.set_failed(run.clone(), None);
+            self.leave_source();
+        }
+        self.forget_oldest_dead(DEAD_RANGES_MAX);
+        total(&dead)
+    }
+
+    /// Returns the number of dead records that have no copy in a dead letter.
+    pub fn dead_without_letters(&self) -> u64 {
+        if self.settings.keeps_dead_letters() {
+            return 0;
+        }
+        total(&self.failed_in(&(0..u64::MAX), Failed::Dead))
+    }
+
+    /// Returns whether the queue takes no more jobs, because it could not remember their deaths.
+    /// The jobs that it has taken continue: each one is as large as the run that it may become.
+    pub fn has_too_many_dead(&self) -> bool {
+        let runs = self.progress.failed.len();
+        let is_full = runs >= KEPT_RANGES_MAX
+            || (runs >= DEAD_RANGES_MIN && self.other_bytes + self.state_bytes() >= KEPT_BYTES_MAX);
+        is_full && !self.settings.keeps_dead_letters()
+    }
+
+    /// Returns whether a redrive or a discard of `offsets` would add a run beyond the limit.
+    pub fn lacks_room_to_split(&self, offsets: &Range<u64>) -> bool {
+        let mut runs = self.progress.failed.overlapping(offsets);
+        self.has_too_many_dead()
+            && runs.any(|(run, _)| run.start < offsets.start || offsets.end < run.end)
+    }
+
     pub(super) fn reject(&mut self, offset: u64, reason: Option<&str>) {
         match reason.filter(|_| self.dying.len() < REASONS_MAX && !self.is_crowded()) {
             Some(reason) => self.kill(offset, &format!("{REJECTED}: {reason}")),
@@ -107,7 +146,8 @@ impl Dispatcher {
     }
 
     fn forget_oldest_dead(&mut self, ranges_max: usize) {
-        while self.progress.failed.len() > ranges_max {
+        // Without a dead letter, a forgotten job would be lost.
+        while self.progress.failed.len() > ranges_max && self.settings.keeps_dead_letters() {
             let oldest = self.progress.failed.iter().find(|(_, state)| **state == Failed::Dead);
             let Some((offsets, _)) = oldest else { return };
             self.set_failed(offsets.clone(), None);

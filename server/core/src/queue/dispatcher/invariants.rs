@@ -29,6 +29,7 @@ impl Dispatcher {
             let mark = self.progress.jobs.marks.get(offset);
             ensure!(mark.is_none(), "record {offset} is pending although it is {mark:?}");
         }
+        ensure!(self.parked_bytes == self.progress.parked.bytes(), "parked jobs are miscounted");
         let actual = self.index_sizes();
         let expected = self.expected_index_sizes();
         ensure!(actual == expected, "the indexes have {actual:?} instead of {expected:?}");

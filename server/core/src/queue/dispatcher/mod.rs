@@ -8,6 +8,7 @@
 //!   failures  ── dying and dead records, and redrives
 //!   control   ── cancels scheduled records, or makes them ready before their time
 //!   foresight ── the records that will be read again soon
+//!   parking   ── copies the jobs that wait long, so that the log can lose their records
 //!   counts    ── the number of records in each state; `record_state` has that of a single one
 //!   updates   ── the changes to replicate
 //! ```
@@ -30,6 +31,7 @@ mod delivery;
 mod failures;
 mod foresight;
 mod invariants;
+mod parking;
 mod record_state;
 mod updates;
 
@@ -38,7 +40,10 @@ pub(crate) use counts::UnreadCount;
 pub use delivery::Disposition;
 pub use failures::DEAD_RANGES_MAX;
 pub use failures::DyingRecord;
+#[cfg(test)]
+pub(super) use failures::KEPT_RANGES_MAX;
 pub use foresight::Horizon;
+pub use parking::{Candidate, PARKED_BYTES_MAX, ParkedCount, Source};
 pub use record_state::{RecordProgress, RecordState};
 
 use super::jobs::Turn;
@@ -80,6 +85,10 @@ pub struct Dispatcher {
     locked: u64,
     /// The length of all causes of death.
     cause_bytes: usize,
+    /// The size of the parked jobs.
+    parked_bytes: usize,
+    /// A log start below which every remaining job is parked, so that a trim to it has no work.
+    swept_to: Option<u64>,
     /// The first unread record, while it is too recent to deliver.
     held: Option<HeldRecord>,
     /// The first unread record, if a scheduled one had to go before it.
@@ -107,6 +116,7 @@ impl Dispatcher {
             wall_ms: now_ms,
             redriven: redriven.map(|(offsets, _)| offsets.clone()).collect(),
             cause_bytes: progress.extension.deaths.values().map(|death| death.cause.len()).sum(),
+            parked_bytes: progress.parked.bytes(),
             progress,
             ..Self::default()
         };
@@ -146,7 +156,7 @@ impl Dispatcher {
             + extension.deaths.len()
             + jobs.entry_count()
             + 2 * self.schedule.stored().span_count();
-        entries * ENTRY_BYTES + self.cause_bytes
+        entries * ENTRY_BYTES + self.cause_bytes + self.parked_bytes
     }
 
     /// Returns whether the state of all queues in the partition is at its limit.

@@ -4,6 +4,7 @@
 use super::Dispatcher;
 use crate::invariants::enforce;
 use crate::queue::jobs::JobsUpdate;
+use crate::queue::parked::ParkedUpdate;
 use crate::queue::progress::{
     CopySource, ExtensionUpdate, Failed, Progress, QueueCommand, STATE_BYTES_MAX, Unfinished,
     Update, in_cursor,
@@ -14,12 +15,15 @@ use std::sync::Arc;
 
 /// What has changed since the last update.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each part changes independently")]
 pub(super) struct Changes {
     pub(super) unfinished: BTreeSet<u64>,
     pub(super) failed: RangeMap<u64, Option<Failed>>,
     pub(super) deaths: BTreeSet<u64>,
     pub(super) words: BTreeSet<u64>,
     pub(super) turns: BTreeSet<u64>,
+    pub(super) parked: BTreeSet<u64>,
+    pub(super) has_new_parked: bool,
     pub(super) has_advanced: bool,
     has_new_source: bool,
     has_new_jobs: bool,
@@ -45,6 +49,7 @@ impl Dispatcher {
         enforce(|| in_cursor(cursor, self.check_before_update()));
         let is_extended = self.has_extension_changes();
         let has_jobs = self.has_job_changes();
+        let has_parked = self.has_parked_changes();
         let changes = std::mem::take(&mut self.changes);
         let update = Update {
             next: self.progress.next,
@@ -70,7 +75,15 @@ impl Dispatcher {
             forgotten_below: stored.forgotten_below,
             turns: current_values(changes.turns, &stored.turns),
         };
-        QueueCommand::JobUpdate { cursor, update, extension, jobs }
+        if !has_parked {
+            return QueueCommand::JobUpdate { cursor, update, extension, jobs };
+        }
+        let stored = &self.progress.parked;
+        let parked = ParkedUpdate {
+            jobs: current_values(changes.parked, &stored.jobs),
+            scheduled_below: stored.scheduled_below,
+        };
+        QueueCommand::ParkedUpdate { cursor, update, extension, jobs, parked }
     }
 
     /// Returns the whole progress.
@@ -104,6 +117,8 @@ impl Dispatcher {
         self.changes.words.extend(differences(&old.jobs.marks.0, &new.jobs.marks.0));
         self.changes.turns.extend(differences(&old.jobs.turns, &new.jobs.turns));
         self.changes.has_new_jobs |= old.jobs != new.jobs;
+        self.changes.parked.extend(differences(&old.parked.jobs, &new.parked.jobs));
+        self.changes.has_new_parked |= old.parked.scheduled_below != new.parked.scheduled_below;
         // The replicas may have dropped the cursor meanwhile, so a death must not reach them
         // without its dead record.
         if old.failed != new.failed || old.extension.deaths != new.extension.deaths {
@@ -145,6 +160,11 @@ impl Dispatcher {
         self.changes.has_new_jobs
             || !self.changes.words.is_empty()
             || !self.changes.turns.is_empty()
+            || self.has_parked_changes()
+    }
+
+    fn has_parked_changes(&self) -> bool {
+        self.changes.has_new_parked || !self.changes.parked.is_empty()
     }
 
     /// Groups consecutive records that are in the same state.

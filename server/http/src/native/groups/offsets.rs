@@ -266,10 +266,21 @@ pub(super) async fn forgetting(
     only: Option<&[TopicPartition]>,
 ) -> Result<GuardedChange, Error> {
     let mut ends = NewStarts::new();
+    let mut remaining = BTreeSet::new();
     for row in state.broker.groups().committed_offsets(group, None).await? {
         let at = topic_partition(&row.topic, row.partition)?;
         if only.is_none_or(|only| only.contains(&at)) {
             ends.insert(at, u64::MAX);
+        } else {
+            remaining.insert(at.topic);
+        }
+    }
+    // With its last offset in a topic, the group also gives up the partitions without a commit.
+    let image = state.broker.cluster().metadata();
+    let topics: BTreeSet<_> = ends.keys().map(|at| at.topic.clone()).collect();
+    for topic in topics.difference(&remaining) {
+        for number in 0..image.topic(topic)?.partition_count() {
+            ends.insert(topic_partition(topic.as_str(), number)?, u64::MAX);
         }
     }
     Ok(GuardedChange::MoveOffsets(group.clone(), ends))

@@ -31,7 +31,7 @@ pub(super) struct Reset {
     #[serde(default)]
     topics: Vec<String>,
     /// Reset these partitions. Without this field and without a topic, the reset covers all
-    /// committed offsets in topics that the caller may describe.
+    /// partitions of the topics in which the group has committed and that the caller may describe.
     #[serde(default)]
     partitions: Option<Vec<PlaceView>>,
     /// Report the result without changing any offsets.
@@ -130,10 +130,10 @@ pub(super) async fn reset(
     check_selection_size(topics.len())?;
     let topics: Result<Vec<_>, InvalidValue> =
         topics.iter().map(|name| TopicName::new(name)).collect();
-    let (plan, topics) = (to.parse()?, topics?);
+    let (plan, mut topics) = (to.parse()?, topics?);
     // The Rust client always sends `topics`, so only `partitions` can state an empty selection.
     let selects_all = topics.is_empty() && partitions.is_none();
-    let mut partitions = topic_partitions(&partitions.unwrap_or_default())?;
+    let partitions = topic_partitions(&partitions.unwrap_or_default())?;
     let offsets = match plan {
         Plan::Previewed(rows) if selects_all => rows,
         Plan::Previewed(_) => {
@@ -147,7 +147,9 @@ pub(super) async fn reset(
         }
         Plan::Resolve(to) => {
             if selects_all {
-                partitions = visible_partitions(&state, &principal, &group).await?;
+                let committed = visible_partitions(&state, &principal, &group).await?;
+                topics = committed.into_iter().map(|at| at.topic).collect();
+                topics.dedup();
             }
             principal.check_topics(Operation::Read, &topics)?;
             principal.check_partitions(Operation::Read, &partitions)?;

@@ -6,7 +6,7 @@
 //!   receive     locks records for a worker
 //!   page        renders those records within the response budget
 //!   settle      acknowledges, releases, rejects and extends deliveries
-//!   replay      redrives dead records, and resets a queue
+//!   replay      redrives and discards dead records, and resets a queue
 //!   dead        lists dead records
 //!   scheduled   lists and cancels scheduled jobs, and runs them early
 //!   at_risk     counts those that a change would remove
@@ -37,6 +37,7 @@ pub(super) fn routes() -> Routes {
         .merge(routes!(settle::reject))
         .merge(routes!(settle::extend))
         .merge(routes!(replay::redrive))
+        .merge(routes!(replay::discard))
         .merge(routes!(replay::reset))
         .merge(routes!(dead::list))
         .merge(routes!(scheduled::list))

@@ -1,5 +1,4 @@
-//! `POST /v1/queues/{queue}/redrive` and `POST /v1/queues/{queue}/reset`: delivering finished
-//! records again.
+//! The routes that deliver finished records again, and the one that discards dead records instead.
 
 use super::queue::QueueDescription;
 use crate::auth::RequestPrincipal;
@@ -21,6 +20,7 @@ use server_core::error::{Error, ErrorKind};
 use server_core::metadata::{Image, Queue};
 use server_core::security::Operation;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// One of the two ends of a partition.
 #[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
@@ -58,7 +58,7 @@ pub(super) struct QueueReset {
     offsets: Option<Vec<QueueOffset>>,
 }
 
-/// The dead records to deliver again. Defaults to all of them.
+/// A selection of dead records. Defaults to all of them.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct QueueRedrive {
@@ -75,6 +75,35 @@ pub(super) struct QueueRedrive {
 pub(super) struct QueueRedriven {
     /// The number of records that will be delivered again.
     redriven: u64,
+}
+
+/// The result of a discard.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct QueueDiscarded {
+    /// The number of dead records that the queue has forgotten.
+    discarded: u64,
+}
+
+impl QueueRedrive {
+    /// Returns the selected partition and offset, if the caller may read them.
+    fn selection(
+        &self,
+        principal: &RequestPrincipal,
+    ) -> Result<Option<(TopicPartition, Option<u64>)>, Error> {
+        match (&self.topic, self.partition, self.offset) {
+            (None, None, None) => Ok(None),
+            (Some(topic), Some(partition), offset) => {
+                let partition = topic_partition(topic, partition)?;
+                principal.check_topic(Operation::Read, topic)?;
+                Ok(Some((partition, offset)))
+            }
+            _ => Err(invalid("specify both topic and partition, or no field for all dead records")),
+        }
+    }
+}
+
+fn with_range((at, offset): (TopicPartition, Option<u64>)) -> (TopicPartition, Range<u64>) {
+    (at, offset.map_or(0..u64::MAX, |it| it..it.saturating_add(1)))
 }
 
 type Positions = BTreeMap<TopicPartition, FetchFrom>;
@@ -149,22 +178,37 @@ pub(super) async fn redrive(
     JsonBody(request): JsonBody<QueueRedrive>,
 ) -> Result<Json<QueueRedriven>, Error> {
     let queue = principal.readable_queue(&state, name.as_str())?;
-    let only = match (request.topic, request.partition, request.offset) {
-        (None, None, None) => None,
-        (Some(topic), Some(partition), offset) => {
-            let partition = topic_partition(&topic, partition)?;
-            principal.check_topic(Operation::Read, &topic)?;
-            Some((partition, offset.map_or(0..u64::MAX, |it| it..it.saturating_add(1))))
-        }
-        _ => {
-            return Err(invalid(
-                "specify both topic and partition, or no field to redrive all dead records",
-            ));
-        }
-    };
+    let only = request.selection(&principal)?.map(with_range);
     let redriven =
         state.broker.queues().redrive(&queue, only, state.deadline(query.timeout_ms)?).await?;
     Ok(Json(QueueRedriven { redriven }))
+}
+
+/// Forgets dead records, so that they can no longer be redriven.
+///
+/// Their records and dead letters stay in their topics. A dry run discards nothing.
+#[openapi_macros::operation(
+    post, path = "/v1/queues/{queue}/discard", tag = "queues", params(QueuePath, GuardParams),
+    request_body = QueueRedrive,
+    responses((status = 200, description = "The records are forgotten", body = QueueDiscarded))
+)]
+pub(super) async fn discard(
+    State(state): State<HttpState>,
+    principal: RequestPrincipal,
+    QueuePath(name): QueuePath,
+    query: GuardParams,
+    JsonBody(request): JsonBody<QueueRedrive>,
+) -> Result<Json<Guarded<QueueDiscarded>>, Error> {
+    let queue = principal.readable_queue(&state, name.as_str())?;
+    let only = request.selection(&principal)?;
+    let deadline = state.deadline(query.timeout_ms)?;
+    let change = GuardedChange::DiscardDead(name, only.clone());
+    let report = query.check(&state, &principal, &[change]).await?;
+    let mut discarded = 0;
+    if !query.is_dry_run() {
+        discarded = state.broker.queues().discard(&queue, only.map(with_range), deadline).await?;
+    }
+    Ok(report.with(QueueDiscarded { discarded }))
 }
 
 /// Restarts a queue at another position.

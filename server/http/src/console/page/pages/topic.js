@@ -18,6 +18,7 @@ import { Produce } from './produce.js';
 import Records from './records.js';
 import Settings from './settings.js';
 import { QueuesUnknown, QueueTable } from './topic-queues.js';
+import { Retention } from './topic-retention.js';
 import { TierLabel, Tiering, useTiering } from './topic-tiering.js';
 
 const TABS = { records: 'Records', keys: 'Keys', partitions: 'Partitions', consumers: 'Consumers', settings: 'Settings' };
@@ -163,6 +164,7 @@ export default function Topic({ name, route, cluster }) {
         ${at === 'partitions' && blocked.length > 0 && html`<${BlockedPartitions} blocked=${blocked} />`}
         ${topic.data && at === 'partitions' && html`<${Partitions} topic=${topic.data} counts=${counts} mayRead=${may.topic('read')} />`}
         ${at === 'partitions' && html`<${Tiering} tiering=${tiering} />`}
+        ${topic.data && at === 'partitions' && html`<${Retention} name=${name} />`}
         ${topic.data && at === 'consumers' && html`<${Consumers} name=${name} cluster=${cluster} mayListGroups=${may.cluster('describe')} />`}
         ${topic.data && at === 'settings' && html`<${Settings} topic=${topic.data} may=${may} changed=${topic.reload} />`}
         ${shown === 'produce' && html`<${Produce} topic=${name} partitions=${topic.data.partitions.length} close=${close} onProduced=${onProduced} />`}
