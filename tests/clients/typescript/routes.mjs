@@ -83,6 +83,8 @@ await send('PUT /v1/topics/copy/origin', {
 })
 await send(`PUT /v1/copy-sessions/${session}/round`, { state: 'whole', moment_ms: Date.now(), diverged_groups: ['t'] })
 assert.equal((await send('POST /v1/mirrors/rounds', { topics: ['copy'] })).rounds.length, 1)
+const held = { topic_id: (await send('GET /v1/topics/t')).id, offsets: [0] }
+await send('PUT /v1/mirrors/holds', { side: 'source', cluster_id: session, topics: [held] })
 
 /** The path parameters that are not `t`. @type {Record<string, string | number>} */
 const names = { broker: 1, cluster: cluster_id, guid, id: 1, name: 'retention.ms', partition: 0, queue: 't-jobs', version: 1 }
@@ -103,6 +105,7 @@ await send('GET /v1/topics/t/partitions/0/records?offset=99')
 for (const { transactional_id } of (await send('GET /v1/transactions')).transactions) {
   await send(`GET /v1/transactions/${encodeURIComponent(transactional_id)}`)
 }
+await send('POST /v1/queues/t-jobs/discard?accept_loss=true')
 for (const path of ['topics/t', 'queues/t-jobs', 'groups/billing', 'groups/billing/offsets']) await send(`DELETE /v1/${path}?dry_run=true`)
 await send('POST /v1/topics/t/partitions/0/trim?accept_loss=true', { offset: 3 })
 for (const path of ['/config/t', '/config', '/mode/t', '/mode']) await send(`DELETE ${path}`)
